@@ -32,7 +32,7 @@ target_link_libraries(instructions-commands PRIVATE cake_all PkgConfig::CMOCKA)
 add_executable(interfaces-driver redis/interfaces/driver.c)
 target_link_libraries(interfaces-driver PRIVATE cake_all)
 
-# groups_command_test.py adds nodes with groups to a cluster through this program.
+# groups_command_test.py and matrix_test.py add nodes with groups to a cluster through this program.
 add_executable(groups-host groups/host.c)
 target_link_libraries(groups-host PRIVATE cake_all)
 

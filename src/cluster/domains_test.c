@@ -1,4 +1,5 @@
 /* These tests check where replicas go: to other failure domains, and to disks with room. ctest: no-tsan: one thread */
+#include "cluster/operations/for_server.h"
 #include "cluster/placement_test.h"
 #include "storage/space.h"
 
@@ -59,6 +60,23 @@ static void voters_move_to_machines_that_join_later(void **state)
     wait_ms(&test, 5000);
     assert_int_equal(add_to(&test, 5, DATABASE), 2);
     assert_int_equal(add(&test, 6), 2);
+    test_close(&test);
+}
+
+static void a_pause_keeps_a_group_on_its_machine(void **state)
+{
+    const cake_cluster_operation_t operation = CAKE_CLUSTER_OPERATION_INIT;
+    test_cluster_t test = {0};
+    operated_t paused = {0}, resumed = {0};
+    open_on_one_machine(&test);
+    assert_int_equal(cake__cluster_pause_moves(node_of(&test, 1), &operation, on_operated, &paused), 0);
+    await(&test, &paused);
+    add_node_on(&test, 4, "b");
+    wait_ms(&test, 30000);
+    assert_int_equal(group_voters(&test, "g"), set_of("123"));
+    assert_int_equal(cake__cluster_resume_moves(node_of(&test, 1), &operation, on_operated, &resumed), 0);
+    wait_ms(&test, 30000);
+    assert_int_equal(group_voters(&test, "g") & set_of("4"), set_of("4"));
     test_close(&test);
 }
 
@@ -316,6 +334,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(voters_move_to_machines_that_join_later),
+        cmocka_unit_test(a_pause_keeps_a_group_on_its_machine),
         cmocka_unit_test(a_successor_is_on_another_machine),
         cmocka_unit_test(a_restarting_node_keeps_its_machine),
         cmocka_unit_test(the_machines_of_version_0_4_0_count),

@@ -110,8 +110,10 @@ static void move_row(cake_registers_t *registers, listed_t *lists, cake_slice_t 
     }
     const cake__voters_t holders = cake__poll_holders(&poll, newest);
     if (configuration->new == 0) {
-        if (has_value && holders != moving->listed) /* The garbage collector deals with tombstones (rule 10). */
+        if (has_value && holders != moving->listed) { /* The garbage collector deals with tombstones (rule 10). */
+            registers->controller->repair.current.rewritten++;
             read_row(registers, CAKE__CALL_REWRITE, name);
+        }
         return;
     }
     if (!cake__is_majority(holders, configuration->old)) {

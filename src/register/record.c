@@ -1,6 +1,7 @@
 /* record.c: see record.h.
  *
- *   record         replicas u8, database_replicas u8, count u8, decommissions; readers ignore further bytes
+ *   record         replicas u8, database_replicas u8, count u8, decommissions, and during a pause the byte 1; readers
+ *                  ignore further bytes
  *   decommission   node ID u16, stage u8, may_shrink u8, storage u64
  *   published      set u64, rescue u64, version u64, record */
 #include "register/record.h"
@@ -26,6 +27,8 @@ static void put_record(cake__buf_t *out, const cake__record_t *record)
         cake__put_u8(out, record->decommissions[i].may_shrink);
         cake__put_u64(out, record->decommissions[i].storage);
     }
+    if (record->is_paused)
+        cake__put_u8(out, 1);
 }
 
 static bool get_record(cake__reader_t *reader, cake__record_t *record)
@@ -44,6 +47,7 @@ static bool get_record(cake__reader_t *reader, cake__record_t *record)
         decommission->may_shrink = cake__get_u8(reader) != 0;
         decommission->storage = cake__get_u64(reader);
     }
+    record->is_paused = cake__reader_left(reader) > 0 && cake__get_u8(reader) != 0;
     return is_valid && reader->err == 0;
 }
 
@@ -126,27 +130,52 @@ static void follow_configuration(cake_registers_t *registers)
         *copy = (cake__record_copy_t){.set = configuration->set, .rescue = rescue, .call_count = copy->call_count};
 }
 
+/* Returns the version of the member's published copy, and points *rest to that record. The version is 0 if the member
+ * has published no copy that is comparable with this node's. */
+static uint64_t read_published(const cake_registers_t *registers, uint16_t node_id, cake__reader_t *rest)
+{
+    const cake__record_copy_t *copy = &registers->controller->copy;
+    cake__gossip_member_t member;
+    cake_slice_t bytes;
+    if (!cake__gossip_find_member(registers->node->gossip, node_id, &member) ||
+        !cake__gossip_get_key(&member, cake__slice_str(CAKE__NODE_KEY_PREFIX PUBLISHED), &bytes))
+        return 0;
+    *rest = cake__reader(bytes.data, bytes.len);
+    const uint64_t set = cake__get_u64(rest);
+    const uint64_t rescue = cake__get_u64(rest);
+    const uint64_t version = cake__get_u64(rest);
+    return set == copy->set && rescue == copy->rescue ? version : 0;
+}
+
 void cake__record_hear(cake_registers_t *registers)
 {
     const cake_node_t *node = registers->node;
     const cake__record_copy_t *copy = &registers->controller->copy;
     follow_configuration(registers);
     for (size_t i = 0; i < node->told_count; i++) {
-        cake__gossip_member_t member;
-        cake_slice_t bytes;
-        if (!cake__gossip_find_member(node->gossip, node->told[i].member.node_id, &member) ||
-            !cake__gossip_get_key(&member, cake__slice_str(CAKE__NODE_KEY_PREFIX PUBLISHED), &bytes))
-            continue;
-        cake__reader_t reader = cake__reader(bytes.data, bytes.len);
-        const uint64_t set = cake__get_u64(&reader);
-        const uint64_t rescue = cake__get_u64(&reader);
-        const uint64_t version = cake__get_u64(&reader);
+        cake__reader_t reader;
         cake__record_t record;
-        if (set == copy->set && rescue == copy->rescue && version > copy->version && get_record(&reader, &record))
+        const uint64_t version = read_published(registers, node->told[i].member.node_id, &reader);
+        if (version > copy->version && get_record(&reader, &record))
             adopt_record(registers, version, &record);
     }
     if (copy->is_unpublished)
         publish_copy(registers);
+}
+
+uint16_t cake__record_find_lagging_node(const cake_registers_t *registers)
+{
+    cake_node_t *node = registers->node;
+    for (size_t i = 0; i < node->told_count; i++) {
+        const cake_member_t *member = &node->told[i].member;
+        cake__reader_t reader;
+        size_t len = 0;
+        if (cake__member_is_live(member) && member->node_id != node->id &&
+            cake_node_published(node, member->node_id, CAKE__REGISTERS, NULL, &len) != CAKE_ENOTFOUND &&
+            read_published(registers, member->node_id, &reader) < registers->controller->copy.version)
+            return member->node_id;
+    }
+    return 0;
 }
 
 /* ---- The register ------------------------------------------------------------------------------------------------ */
@@ -254,17 +283,23 @@ void cake__record_sync(cake_registers_t *registers, const cake__record_t *next)
                         : cake__record_write(registers, next, on_synced, registers));
 }
 
-/* The store remembers the versions of the replicas that are down. */
 bool cake__record_needs_upgrade(const cake_registers_t *registers, char why[CAKE__RECORD_OBSTACLE_BYTES])
 {
+    return cake__record_lacks_feature(registers, CAKE__FEATURE_VOTERS, why);
+}
+
+/* The store remembers the versions of the replicas that are down. */
+bool cake__record_lacks_feature(const cake_registers_t *registers, cake__feature_t feature,
+                                char why[CAKE__RECORD_OBSTACLE_BYTES])
+{
     const cake_node_t *node = registers->node;
-    if (registers->options.store != NULL && cake__replicas_lack(registers->options.store, CAKE__FEATURE_VOTERS, why))
+    if (registers->options.store != NULL && cake__replicas_lack(registers->options.store, feature, why))
         return true;
     for (size_t i = 0; i < node->told_count; i++) {
         const cake_member_t *member = &node->told[i].member;
-        if (cake__member_is_live(member) && !cake__node_understands(node, member->node_id, CAKE__FEATURE_VOTERS)) {
+        if (cake__member_is_live(member) && !cake__node_understands(node, member->node_id, feature)) {
             snprintf(why, CAKE__RECORD_OBSTACLE_BYTES, "node %u does not support %s: upgrade that node",
-                     member->node_id, cake__feature_text(CAKE__FEATURE_VOTERS));
+                     member->node_id, cake__feature_text(feature));
             return true;
         }
     }

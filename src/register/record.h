@@ -6,6 +6,7 @@
 #ifndef CAKE_REGISTER_RECORD_H
 #define CAKE_REGISTER_RECORD_H
 
+#include "node/features.h"
 #include "register/registers.h"
 
 #define CAKE__DECOMMISSIONS_MAX 64u
@@ -26,6 +27,7 @@ typedef struct cake__decommission {
 typedef struct cake__record {
     uint8_t replicas;          /* An operator has chosen this number of voters, unless it is 0. */
     uint8_t database_replicas; /* The database was created with this count. If it is not 0, it follows the voters. */
+    bool is_paused;            /* An operator has stopped the moves that only improve the placement of data. */
     uint8_t count;
     cake__decommission_t decommissions[CAKE__DECOMMISSIONS_MAX]; /* The oldest decommission is first. */
 } cake__record_t;
@@ -54,6 +56,8 @@ int cake__record_write(cake_registers_t *registers, const cake__record_t *next, 
 void cake__record_sync(cake_registers_t *registers, const cake__record_t *next);
 /* Adopts the copies that other nodes have published, and discards a copy from before a rescue. */
 void cake__record_hear(cake_registers_t *registers);
+/* Returns a live member with registers that has not published this node's copy or a newer one, or 0. */
+uint16_t cake__record_find_lagging_node(const cake_registers_t *registers);
 
 /* Returns NULL if the record has no decommission of the node. */
 const cake__decommission_t *cake__record_find(const cake__record_t *record, uint16_t node_id);
@@ -65,5 +69,8 @@ bool cake__record_put(cake__record_t *record, cake__decommission_t decommission)
 #define CAKE__RECORD_OBSTACLE_BYTES 128u
 /* Returns whether a member is too old to honor the record, and then writes the reason to why. */
 bool cake__record_needs_upgrade(const cake_registers_t *registers, char why[CAKE__RECORD_OBSTACLE_BYTES]);
+/* Does the same for a part of the record that requires a later feature. */
+bool cake__record_lacks_feature(const cake_registers_t *registers, cake__feature_t feature,
+                                char why[CAKE__RECORD_OBSTACLE_BYTES]);
 
 #endif

@@ -27,6 +27,14 @@ void cake__repair_suspect(cake_registers_t *registers, cake__voters_t voters)
     registers->controller->repair.lagging |= voters;
 }
 
+void cake__repair_request(cake_registers_t *registers)
+{
+    cake__controller_t *controller = registers->controller;
+    controller->repair.is_requested = true;
+    if (!controller->step.is_armed)
+        cake__timer_arm_ms(registers->env, &controller->step, 0);
+}
+
 /* The pause doubles while passes follow each other directly, for example because an acceptor's disk is full. */
 static void pass_begin_if_due(cake_registers_t *registers)
 {
@@ -36,11 +44,16 @@ static void pass_begin_if_due(cake_registers_t *registers)
     const uint64_t idle_ms = (cake__now_ns(registers->env) - repair->ended_ns) / CAKE_NS_PER_MS;
     if (idle_ms >= PERIOD_MS)
         repair->lagging |= own_voter_bit(registers);
-    if (registers->is_repair_disabled || configuration->count < 2 || idle_ms < repair->pause_ms ||
-        (repair->lagging & controller->alive) == 0 || !cake__is_quorum(configuration, controller->alive))
+    const bool is_due = !registers->is_repair_disabled && configuration->count >= 2 && idle_ms >= repair->pause_ms &&
+                        (repair->lagging & controller->alive) != 0;
+    if (!(is_due || repair->is_requested) || !cake__is_quorum(configuration, controller->alive))
         return;
-    repair->pause_ms =
-        idle_ms > 2 * repair->pause_ms ? PAUSE_MIN_MS : cake__min_u64(2 * repair->pause_ms, PAUSE_MAX_MS);
+    if (is_due)
+        repair->pause_ms =
+            idle_ms > 2 * repair->pause_ms ? PAUSE_MIN_MS : cake__min_u64(2 * repair->pause_ms, PAUSE_MAX_MS);
+    repair->current = (cake__repair_pass_t){
+        .number = repair->current.number + 1, .epoch = configuration->epoch, .listed = cake__all_voters(configuration)};
+    repair->is_requested = false;
     repair->lagging = 0;
     repair->is_running = true;
     controller->moving = (cake__moving_t){.epoch = configuration->epoch};
@@ -65,5 +78,8 @@ void cake__repair_page_ended(cake_registers_t *registers, bool has_succeeded)
         return;
     repair->lagging |= has_succeeded ? all & ~moving->listed : all;
     repair->is_running = has_succeeded && !moving->is_done;
+    repair->current.listed &= moving->listed;
+    if (has_succeeded && moving->is_done)
+        repair->completed = repair->current;
     repair->ended_ns = cake__now_ns(registers->env);
 }

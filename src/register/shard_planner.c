@@ -131,7 +131,7 @@ cake__shard_host_t cake__shard_planner_host(const cake_registers_t *registers, c
         .is_overdue = is_overdue(registers, peer)};
 }
 
-/* Returns false if memory is short. The caller frees placement->hosts. */
+/* Fills in the hosts and the pause. Returns false if memory is short. The caller frees placement->hosts. */
 static bool list_hosts(const cake_registers_t *registers, const cake__store_survey_t *survey,
                        cake__placement_t *placement)
 {
@@ -139,6 +139,7 @@ static bool list_hosts(const cake_registers_t *registers, const cake__store_surv
     placement->hosts = cake__calloc(registers->alloc, store->peers->count + 1, sizeof *placement->hosts);
     if (placement->hosts == NULL)
         return false;
+    placement->is_paused = cake__record(registers)->is_paused;
     placement->hosts[placement->host_count++] = cake__shard_planner_host(registers, survey, NULL);
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
@@ -312,7 +313,7 @@ static bool change_plan(cake_registers_t *registers, cake__placement_t *placemen
     const uint64_t inputs = hash_inputs(placement);
     placement->is_balanced = inputs == planner->balanced_inputs;
     const bool has_changed = cake__place_shards(placement);
-    planner->balanced_inputs = has_changed ? 0 : inputs;
+    planner->balanced_inputs = has_changed || placement->is_paused ? 0 : inputs;
     return has_changed;
 }
 

@@ -34,7 +34,7 @@ def test_commands_need_only_the_http_port_of_one_node(cluster):
         counts = [int(count) for count in re.findall(rb"(\d+) documents", result.out)]
         return result.status == 0 and len(counts) == 2 and sum(counts) == 7 and result  # Twice one count is even.
     result = wait_for("the documents of both nodes", verify)
-    assert b"does not check consistent" in result.out
+    assert b"\nregisters: " in result.out
     result = first.run("keyspace", "copy", "orders", "orders")
     assert result.status == 0 and result.out.count(b"\n") == 2, (result.out, result.err)
 

@@ -1,9 +1,6 @@
-"""Tests the restore of a part into a running cluster, and the table in docs/reference/operations.md."""
-import binascii
-import functools
+"""Tests the restore of a part into a running cluster."""
 import json
 import pathlib
-import re
 import sys
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
@@ -12,9 +9,7 @@ from support.cluster import Cluster, run_program, wait_for_all
 from support.consistent import REDIS
 from support.redis_client import Client
 
-PAGE = pathlib.Path(__file__).resolve().parents[2] / "docs" / "reference" / "operations.md"
 FUTURE_MS = 4_000_000_000_000
-KEYS = [f"key:{number}" for number in range(12)]
 
 
 def succeed(result):
@@ -44,108 +39,6 @@ def export(node, *words):
     lines = [json.loads(line) for line in node.run("export", *words).out.splitlines()]
     return sorted(json.dumps({**line, "timestamp": 0, "expires": line.get("expires", "")[:4]}) for line in lines)
 
-
-# ---- The table ------------------------------------------------------------------------------------------------------
-
-class Kind:
-    """The kind of data is in the keyspace `name`, and `part` selects it in a restore."""
-
-    def __init__(self, node, name, part, *flags):
-        self.node, self.name, self.part, self.flags = node, name, part, flags
-
-    def put(self, values):
-        lines = encode({"key": key, "value": value} for key, value in values.items())
-        succeed(self.node.run("import", self.name, "-", *self.flags, stdin=lines))
-
-    def read(self):
-        return {line["key"]: line["value"] for line in map(json.loads, export(self.node, self.name, *self.flags))}
-
-    def delete(self, key):
-        succeed(self.node.run(*(["register"] if self.flags else []), "del", self.name, key))
-
-
-def can_restore_keys(kind, backup):
-    saved = kind.read()
-    kind.delete("key:1")
-    kind.delete("key:2")
-    kind.put({"key:10": "newer", "new": "newer"})
-    expected = kind.read()
-    restore = ("restore", backup, *kind.part, "--match", "key:1*")
-    plan = succeed(kind.node.run(*restore, "--dry-run"))
-    assert re.fullmatch(r"create key:1\n.*: 1 keys to create, 2 existing keys to keep\n", plan), plan
-    assert kind.read() == expected
-    assert "restored 1 keys, and kept 2" in succeed(kind.node.run(*restore))
-    assert kind.read() == expected | {"key:1": "old"}
-    slot = binascii.crc_hqx(b"key:2", 0) % 16384
-    assert "restored 1 keys\n" in succeed(kind.node.run("restore", backup, *kind.part, "--lost", f"0, {slot}-{slot}"))
-    assert "replace key:10\n" in succeed(kind.node.run("restore", backup, *kind.part, "--replace"))
-    return kind.read() == saved | {"new": "newer"}
-
-
-def can_export_and_import(kind, _):
-    exported = kind.node.run("export", kind.name, *kind.flags).out
-    before = kind.read()
-    kind.delete("key:3")
-    succeed(kind.node.run("import", kind.name, "-", *kind.flags, stdin=exported))
-    return len(before) >= len(KEYS) and kind.read() == before
-
-
-@functools.cache
-def read_omissions(node):
-    return node.run("verify").out.decode().splitlines()[-1]
-
-
-def can_verify(kind, _):
-    omitted = read_omissions(kind.node)
-    assert "does not check" in omitted
-    return not ("registers" in omitted if kind.flags else "consistent" in omitted and "--db" in kind.part)
-
-
-def can_drop(kind, _):
-    result = kind.node.run("drop", kind.name)
-    is_dropped = not kind.read()
-    assert is_dropped or re.search("consistent|registers .* remain", result.err), result.err
-    return is_dropped
-
-
-OPERATIONS = {"Restore keys": can_restore_keys, "Export and import": can_export_and_import, "Verify": can_verify,
-              "Drop": can_drop}
-
-
-def read_table():
-    """Returns the cells by the titles of their row and their column."""
-    lines = PAGE.read_text().splitlines()
-    rows = [[re.sub(r"\[(.*?)\]\(.*?\)", r"\1", cell).strip() for cell in line.split("|")[1:-1]]
-            for line in lines if line.startswith("|")]
-    return {row[0]: dict(zip(rows[0][1:], row[1:], strict=True)) for row in rows[2:]}
-
-
-def is_spread(node):
-    return sum(shard["buckets"] > 0 for shard in node.ask("GET", "/cluster/shards").json()["shards"][1:]) == 2
-
-
-def test_the_table_of_operations_is_true(cluster):
-    node = start(cluster, 2, "0=consistent,sharded", "1=consistent")
-    create_sharded(node, "orders")
-    kinds = {"Consistent database": Kind(node, "redis-1", ("--db", "1")),
-             "Sharded database": Kind(node, "redis-0", ("--db", "0")),
-             "Keyspace": Kind(node, "books", ("--keyspace", "books")),
-             "Sharded keyspace": Kind(node, "orders", ("--keyspace", "orders")),
-             "Registers": Kind(node, "names", ("--registers", "names"), "--registers")}
-    for kind in kinds.values():
-        kind.put(dict.fromkeys(KEYS, "old"))
-    wait_for("two shards with buckets", lambda: is_spread(node))
-    backup = cluster.dir / "backup"
-    succeed(node.run("backup", backup))
-    refused(node.run("export", "names"), 1, "has only registers", "--registers")
-    table = read_table()
-    for operation, is_supported in OPERATIONS.items():
-        for title, kind in kinds.items():
-            assert is_supported(kind, backup) == table[operation][title].startswith("Yes"), (operation, title)
-    assert "does not stop the shards of keyspaces" in succeed(node.run("shards", "--pause"))
-
-
-# ---- Types, TTLs and refusals ---------------------------------------------------------------------------------------
 
 def fill_database(client):
     """The large hash spans several blocks of a snapshot, and several pages of a sharded keyspace."""

@@ -1,5 +1,6 @@
 /* cluster.c: members, status, verify, acceptors: what a node knows of its cluster, and what an operator asks of
  * it. */
+#include "cli/verify_replicated.h"
 #include "client/ask.h"
 #include "client/members.h"
 #include "common/lines.h"
@@ -186,8 +187,9 @@ static void compare_member(const json_t *entry, const json_t *known, tally_t *ta
     json_t *root = NULL;
     const char *state = text_of(entry, "status");
     bool may_answer = strcmp(state, "alive") == 0 || strcmp(state, "suspect") == 0;
-    if (!may_answer && !is_peer_replica(json_object_get(known, "peers"), number_of(entry, "id")))
-        return; /* it was forgotten */
+    const bool is_server = is_so(entry, "self") || json_object_get(entry, "http") != NULL;
+    if (!(may_answer && is_server) && !is_peer_replica(json_object_get(known, "peers"), number_of(entry, "id")))
+        return; /* The node was removed, or is a program without a store. */
     bool is_there = may_answer && member_request(&member, "GET", "/status", &response) == 0;
     if (is_there)
         root = json_loadb(response.body.data, response.body.len, JSON_ALLOW_NUL, NULL);
@@ -233,7 +235,8 @@ static int verify_member(member_t *member, void *arg)
     return status;
 }
 
-/* Verifies the node that has sent `known`, and stores its report. */
+/* Verifies the node that has sent `known`, and stores its report. That report also gets the findings about the data
+ * outside the store, as the member "other_data". */
 static int verify_self(const args_t *args, const json_t *known, json_t **verified)
 {
     member_t self = members_find_self(args, known);
@@ -243,8 +246,10 @@ static int verify_self(const args_t *args, const json_t *known, json_t **verifie
         (void)fail(args, status, "%s", self.why);
     else if ((*verified = json_loadb(response.body.data, response.body.len, JSON_ALLOW_NUL, NULL)) == NULL)
         status = fail(args, EXIT_OTHER, "the node's response is not valid JSON");
-    else if (args_has(args, "json"))
-        client_print(NULL, response.body.data, response.body.len);
+    else if (json_object_set_new(*verified, "other_data", verify_replicated(args)) != 0)
+        status = fail(args, EXIT_OTHER, "out of memory");
+    else if (args_has(args, "json") && json_dumpf(*verified, stdout, JSON_COMPACT) == 0)
+        putchar('\n');
     response_free(&response);
     return status;
 }
@@ -258,6 +263,7 @@ static int run_verify(const args_t *args)
         status = verify_self(args, known, &verified);
     if (status != 0) {
         json_decref(known);
+        json_decref(verified);
         return status;
     }
     if (!args_has(args, "json"))
@@ -268,15 +274,16 @@ static int run_verify(const args_t *args)
         number_of(verified, "shards") > 0 ? members_ask_other_replicas(args, known, verify_member, NULL) : 0;
     json_decref(known);
     damage = damage != 0 ? damage : others;
+    const json_t *other_data = json_object_get(verified, "other_data");
     if (args_has(args, "json")) {
+        damage = damage != 0 ? damage : verify_replicated_judge(args, other_data);
         json_decref(verified);
         return damage;
     }
     status = members_read(args, &known); /* The members may have changed during the verification. */
     tally_t tally = {.args = args, .fingerprint = text_of(verified, "fingerprint")};
     json_array_foreach(json_object_get(known, "members"), i, member) compare_member(member, known, &tally);
-    if (status == 0)
-        puts("This command does not check consistent or strong Redis databases, registers, locks or groups.");
+    verify_replicated_print(other_data);
     if (status == 0 && tally.different > 0)
         status = fail(args, EXIT_OTHER,
                       "data differs on %u of the nodes, possibly because writes are in progress; run the command "
@@ -284,7 +291,7 @@ static int run_verify(const args_t *args)
                       tally.different);
     if (status == 0 && tally.silent > 0)
         status = fail(args, EXIT_OTHER, "%u of the nodes could not be queried", tally.silent);
-    status = status != 0 ? status : damage;
+    status = status != 0 ? status : damage != 0 ? damage : verify_replicated_judge(args, other_data);
     json_decref(known);
     json_decref(verified);
     return status;
@@ -372,6 +379,7 @@ const command_t verify_command = {
     .name = "verify",
     .operands = "",
     .summary = "check a node for damaged data, compare it with the other replicas, and repair it",
+    .details = "The command also compares the replicas of the consistent databases, the registers and the groups.",
     .flags = cluster_flags,
     .is_patient = true,
     .run = run_verify,

@@ -5,6 +5,8 @@
 #include <stdio.h>
 #include <string.h>
 
+#include <datacake/redis.h>
+
 #define DOCUMENTS_ROOT "/kv/"
 #define LEVEL_QUERY    "?consistency="
 
@@ -58,6 +60,27 @@ int ask_for_keys(const args_t *args, const char *method, const text_t *path, con
     if (err != 0 || response->status != 200)
         status = client_fail(args, client, err, response);
     client_close(client);
+    return status;
+}
+
+int drop_database(const args_t *args)
+{
+    uint64_t db = 0;
+    if (args_number(args, "db", 0, CAKE_REDIS_DBS_MAX - 1, &db) != 0)
+        return EXIT_USAGE;
+    char path[32];
+    text_t body = TEXT_INIT(0);
+    json_t *root = NULL;
+    snprintf(path, sizeof path, "/redis/%u", (unsigned)db);
+    text_add(&body, "{\"commands\":[[\"FLUSHDB\"]]}");
+    int status = body.failed ? fail(args, EXIT_OTHER, "out of memory") : ask_with(args, "POST", path, &body, &root);
+    const json_t *reply = json_array_get(json_object_get(root, "replies"), 0);
+    if (status == 0 && !json_is_string(reply))
+        status = fail(args, EXIT_OTHER, "FLUSHDB on database %u has failed: %s", (unsigned)db, text_of(reply, "error"));
+    else if (status == 0 && !args_has(args, "json"))
+        printf("deleted the keys of database %u\n", (unsigned)db);
+    json_decref(root);
+    text_free(&body);
     return status;
 }
 

@@ -9,6 +9,9 @@
 int ask_for_keys(const args_t *args, const char *method, const text_t *path, const text_t *body, client_body_fn take,
                  void *arg, response_t *response);
 
+/* Deletes all keys of the Redis database in --db, and returns an exit status. */
+int drop_database(const args_t *args);
+
 /* Prints the version in the response to a write of a consistent key. */
 void print_key_version(const response_t *response);
 

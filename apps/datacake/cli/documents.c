@@ -47,8 +47,14 @@ static const flag_t expire_flags[] = {
     ESCAPED_FLAG,     CLIENT_FLAGS, {NULL, NULL, NULL},
 };
 static const flag_t drop_flags[] = {
-    COLLECTION_FLAGS, ESCAPED_FLAG,       LEVEL_FLAG, {"json", NULL, "Prints the node's JSON response."},
-    CLIENT_FLAGS,     {NULL, NULL, NULL},
+    {"db", "N", "Deletes the keys of this Redis database, like FLUSHDB."},
+    {"registers", NULL, "Deletes the registers of the keyspace one by one, instead of its other contents."},
+    COLLECTION_FLAGS,
+    ESCAPED_FLAG,
+    LEVEL_FLAG,
+    {"json", NULL, "Prints the node's JSON response."},
+    CLIENT_FLAGS,
+    {NULL, NULL, NULL},
 };
 static const flag_t delete_flags[] = {
     {"from", "FILE", "Deletes the keys listed in this file, one per line. Use - for standard input."},
@@ -270,10 +276,21 @@ static int run_expire(const args_t *args)
 static int run_drop(const args_t *args)
 {
     const char *root, *key;
+    const bool is_database = args_has(args, "db"), is_registers = args_has(args, "registers");
+    const bool is_collection = find_collection(args, &root, &key);
+    if (is_database == (args->operand_count == 1))
+        return fail(args, EXIT_USAGE, "specify either a KEYSPACE or --db N, but not both");
+    if (is_database + is_registers + (is_collection || args_has(args, "consistency")) > 1)
+        return fail(args, EXIT_USAGE,
+                    "--db and --registers cannot be used together, or with --map, --set, --sorted or --consistency");
+    if (is_database)
+        return drop_database(args);
     int status = check_place(args);
+    if (status == 0 && is_registers)
+        return register_copy_drop(args, args->operands[0]);
     status = status != 0 ? status : write_request(args, "DELETE", NULL, NULL);
-    if (status == 0 && !find_collection(args, &root, &key) && register_copy_finds_any(args, args->operands[0]))
-        fail(args, 0, "warning: the registers of keyspace \"%s\" remain; \"datacake register del\" deletes them",
+    if (status == 0 && !is_collection && register_copy_finds_any(args, args->operands[0]))
+        fail(args, 0, "warning: the registers of keyspace \"%s\" remain; add --registers to delete them",
              args->operands[0]);
     return status;
 }
@@ -643,10 +660,9 @@ const command_t del_command = {
 };
 const command_t drop_command = {
     .name = "drop",
-    .operands = "KEYSPACE",
-    .least = 1,
+    .operands = "KEYSPACE | --db N",
     .most = 1,
-    .summary = "delete the contents of a keyspace, or one collection, on all nodes",
+    .summary = "delete the contents of a keyspace or a Redis database, or one collection, on all nodes",
     .details = "Deletes all documents, counters and collections that were written to the keyspace before the drop.\n"
                "With --map, --set or --sorted, deletes only that collection.",
     .flags = drop_flags,

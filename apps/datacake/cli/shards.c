@@ -231,7 +231,7 @@ static void print_layout(const json_t *layout)
     size_t i;
     if (json_array_size(json_object_get(store, "keyspaces")) > 0) {
         print_store(store);
-        if (json_array_size(databases) == 0 && !is_so(layout, "paused"))
+        if (json_array_size(databases) == 0)
             return;
         printf("\n");
     }
@@ -254,9 +254,15 @@ static void print_layout(const json_t *layout)
     if (number_of(layout, "unserved_buckets") > 0)
         printf("Buckets whose shard has no leader: %lld. Run: datacake doctor\n",
                number_of(layout, "unserved_buckets"));
-    if (is_so(layout, "paused"))
-        printf("The moves are paused for Redis databases, but not for keyspaces. To continue, run: datacake shards "
-               "--resume\n");
+}
+
+static void print_pause(const json_t *result)
+{
+    if (is_so(result, "paused"))
+        printf("The moves are paused%s. To continue, run: datacake shards --resume\n",
+               is_so(result, "all_data") ? ""
+                                         : " only for Redis databases; to include keyspaces and groups, upgrade all "
+                                           "nodes and pause again");
 }
 
 /* ---- --check ----------------------------------------------------------------------------------------------------- */
@@ -353,12 +359,12 @@ static int run_shards(const args_t *args)
                      ? ask(args, "POST", pauses ? "/cluster/shards/pause" : "/cluster/shards/resume", &result)
                      : ask(args, "GET", "/cluster/shards", &result);
     const bool prints = status == 0 && !args_has(args, "json");
-    if (prints && (pauses || resumes))
-        puts(pauses
-                 ? "paused the moves between the shards of Redis databases; this does not stop the shards of keyspaces"
-                 : "resumed the moves between the shards of Redis databases");
-    else if (prints && (status = fetch_current_replicas(args, json_object_get(result, "shards"))) == 0)
+    if (prints && resumes)
+        puts("The moves are resumed.");
+    else if (prints && !pauses && (status = fetch_current_replicas(args, json_object_get(result, "shards"))) == 0)
         print_layout(result);
+    if (prints)
+        print_pause(result);
     json_decref(result);
     return status;
 }
@@ -368,9 +374,9 @@ static const flag_t shards_flags[] = {
      "Observes the commands on this consistent database on all nodes, and lists those that sharding would reject."},
     {"seconds", "N", "The duration of --check. Default: 60."},
     {"pause", NULL,
-     "Stops the moves of buckets in sharded Redis databases. Moves that have started still finish, and the shards of "
-     "keyspaces continue to move."},
-    {"resume", NULL, "Restarts the moves of buckets."},
+     "Stops the moves that balance sharded databases, sharded keyspaces and groups. Moves that have started still "
+     "finish, and the replicas of lost or draining nodes still move."},
+    {"resume", NULL, "Ends a pause."},
     {"json", NULL, "Prints the node's JSON response."},
     CLIENT_FLAGS,
     {NULL, NULL, NULL},

@@ -65,9 +65,12 @@ void check_shards(const survey_t *survey, findings_t *findings)
         check_shard(json_array_get(shards, i), findings);
     if (misplaced == 0)
         check_sizes(shards, findings);
-    if (is_so(layout, "paused"))
-        findings_add(findings, "shard_moves_paused", misplaced > 0 ? SEVERITY_WARNING : SEVERITY_ADVICE,
-                     (node_set_t){0},
+    if (is_so(layout, "paused") && misplaced == 0)
+        findings_add(findings, "shard_moves_paused", SEVERITY_ADVICE, (node_set_t){0},
+                     "The moves of shards are paused.\n"
+                     "To let the data follow the nodes again, run: datacake shards --resume");
+    else if (is_so(layout, "paused"))
+        findings_add(findings, "shard_moves_paused", SEVERITY_WARNING, (node_set_t){0},
                      "The moves between shards are paused, with %s waiting to move.\n"
                      "To let the buckets follow the nodes again, run: datacake shards --resume",
                      phrase_count(misplaced, "bucket").text);

@@ -5,6 +5,8 @@
 #include "common/clock.h"
 #include "common/lines.h"
 
+#include <stdio.h>
+
 #define RESERVED_PREFIX "datacake."
 #define PAGE_KEYS       1000u
 
@@ -14,7 +16,7 @@ int register_copy_check_keyspace(const args_t *args, const char *keyspace)
         return 0;
     return fail(args, EXIT_USAGE,
                 "the keyspaces that start with \"" RESERVED_PREFIX "\" hold locks and the cluster's own records, which "
-                "cannot be copied; choose another keyspace");
+                "cannot be copied or dropped; choose another keyspace");
 }
 
 static void add_path(text_t *path, const char *keyspace, const cake_slice_t *key)
@@ -69,83 +71,114 @@ bool register_copy_finds_any(const args_t *args, const char *keyspace)
     return has_any;
 }
 
-/* ---- Exporting --------------------------------------------------------------------------------------------------- */
+/* ---- Exporting and dropping -------------------------------------------------------------------------------------- */
 
-typedef struct {
+typedef struct register_walk {
     const args_t *args;
     client_t *client;
     const char *keyspace;
     text_t path, line;
-    text_t after; /* This key has been exported last. */
-} register_export_t;
+    text_t after; /* This key has been visited last. */
+    size_t count;
+    int (*visit)(struct register_walk *walk, cake_slice_t key); /* `path` has the path of the register. */
+} register_walk_t;
 
 /* The status 404 is no error, because a client may have deleted a listed register. */
-static int fetch(register_export_t *export, bool may_be_missing, response_t *response)
+static int send_request(register_walk_t *walk, const char *method, bool may_be_missing, response_t *response)
 {
     *response = (response_t){0};
-    const int err = export->path.failed || export->after.failed
+    const int err = walk->path.failed || walk->after.failed
                         ? CAKE_ENOMEM
-                        : client_request(export->client, "GET", export->path.data, NULL, 0, NULL, NULL, response);
-    text_clear(&export->path);
+                        : client_request(walk->client, method, walk->path.data, NULL, 0, NULL, NULL, response);
+    text_clear(&walk->path);
     return err == 0 && (response->status == 200 || (may_be_missing && response->status == 404))
                ? 0
-               : client_fail(export->args, export->client, err, response);
+               : client_fail(walk->args, walk->client, err, response);
 }
 
-static int export_register(register_export_t *export, cake_slice_t key)
+static int export_register(register_walk_t *walk, cake_slice_t key)
 {
     response_t response;
-    add_path(&export->path, export->keyspace, &key);
-    text_clear(&export->after);
-    text_append(&export->after, key.data, key.len);
-    int status = fetch(export, true, &response);
+    int status = send_request(walk, "GET", true, &response);
     if (status == 0 && response.status == 200) {
         const cake_slice_t value = {response.body.len > 0 ? response.body.data : "", response.body.len};
-        text_clear(&export->line);
-        line_write(&export->line, key, &value, 0, response.ttl_s != 0 ? wall_ms() + response.ttl_s * 1000 : 0);
-        if (export->line.failed)
-            status = fail(export->args, EXIT_OTHER, "out of memory");
-        else if (client_print(NULL, export->line.data, export->line.len) != 0)
-            status = fail(export->args, EXIT_OTHER, "cannot write to standard output");
+        text_clear(&walk->line);
+        line_write(&walk->line, key, &value, 0, response.ttl_s != 0 ? wall_ms() + response.ttl_s * 1000 : 0);
+        if (walk->line.failed)
+            status = fail(walk->args, EXIT_OTHER, "out of memory");
+        else if (client_print(NULL, walk->line.data, walk->line.len) != 0)
+            status = fail(walk->args, EXIT_OTHER, "cannot write to standard output");
     }
     response_free(&response);
     return status;
 }
 
-static int export_page(register_export_t *export, const char *prefix, size_t *count)
+static int delete_register(register_walk_t *walk, cake_slice_t key)
+{
+    response_t response;
+    const int status = send_request(walk, "DELETE", true, &response);
+    response_free(&response);
+    return status;
+}
+
+static int visit_register(register_walk_t *walk, cake_slice_t key)
+{
+    add_path(&walk->path, walk->keyspace, &key);
+    text_clear(&walk->after);
+    text_append(&walk->after, key.data, key.len);
+    return walk->visit(walk, key);
+}
+
+static int visit_page(register_walk_t *walk, const char *prefix, size_t *count)
 {
     response_t page;
-    add_path(&export->path, export->keyspace, NULL);
-    text_printf(&export->path, "?limit=%u&prefix=", PAGE_KEYS);
-    percent_encode(&export->path, prefix, strlen(prefix));
-    text_add(&export->path, "&after=");
-    percent_encode(&export->path, export->after.data, export->after.len);
-    int status = fetch(export, false, &page);
+    add_path(&walk->path, walk->keyspace, NULL);
+    text_printf(&walk->path, "?limit=%u&prefix=", PAGE_KEYS);
+    percent_encode(&walk->path, prefix, strlen(prefix));
+    text_add(&walk->path, "&after=");
+    percent_encode(&walk->path, walk->after.data, walk->after.len);
+    int status = send_request(walk, "GET", false, &page);
     *count = 0;
     for (size_t at = 0, len; status == 0 && at < page.body.len; at += len + 1, ++*count) {
         line_t line = {0};
         len = strcspn(page.body.data + at, "\n");
         status = line_parse_key(&line, page.body.data + at, len) == 0
-                     ? export_register(export, line.key)
-                     : fail(export->args, EXIT_OTHER, "cannot read the list of registers: %s", line.message);
+                     ? visit_register(walk, line.key)
+                     : fail(walk->args, EXIT_OTHER, "cannot read the list of registers: %s", line.message);
         line_free(&line);
     }
     response_free(&page);
     return status;
 }
 
+/* Visits the registers whose keys have the prefix, and then frees the members of the walk. */
+static int walk_registers(register_walk_t *walk, const char *prefix)
+{
+    int status = register_copy_check_keyspace(walk->args, walk->keyspace);
+    status = status != 0 ? status : client_from_args(walk->args, &walk->client);
+    for (size_t count = PAGE_KEYS; status == 0 && count == PAGE_KEYS; walk->count += count)
+        status = visit_page(walk, prefix, &count);
+    client_close(walk->client);
+    text_free(&walk->path);
+    text_free(&walk->line);
+    text_free(&walk->after);
+    return status;
+}
+
 int register_copy_export(const args_t *args, const char *keyspace, const char *prefix)
 {
-    register_export_t export = {.args = args, .keyspace = keyspace};
-    int status = register_copy_check_keyspace(args, keyspace);
-    status = status != 0 ? status : client_from_args(args, &export.client);
-    for (size_t count = PAGE_KEYS; status == 0 && count == PAGE_KEYS;)
-        status = export_page(&export, prefix, &count);
-    if (status == 0 && export.after.len == 0 && *prefix == 0)
-        status = fail(args, EXIT_NOT_FOUND, "keyspace \"%s\" has no registers", keyspace);
-    client_close(export.client);
-    text_free(&export.path);
-    text_free(&export.line);
-    text_free(&export.after);
+    register_walk_t walk = {.args = args, .keyspace = keyspace, .visit = export_register};
+    const int status = walk_registers(&walk, prefix);
+    if (status == 0 && walk.count == 0 && *prefix == 0)
+        return fail(args, EXIT_NOT_FOUND, "keyspace \"%s\" has no registers", keyspace);
+    return status;
+}
+
+int register_copy_drop(const args_t *args, const char *keyspace)
+{
+    register_walk_t walk = {.args = args, .keyspace = keyspace, .visit = delete_register};
+    const int status = walk_registers(&walk, "");
+    if (status == 0)
+        printf(args_has(args, "json") ? "{\"deleted\":%zu}\n" : "deleted %zu registers\n", walk.count);
     return status;
 }

@@ -248,6 +248,7 @@ typedef struct {
     const cake_cluster_operation_t *request;
     cake_cluster_outcome_fn fn;
     void *arg;
+    const cake__cluster_action_t *action; /* If this is NULL, the request names the action. */
 } operation_start_t;
 
 typedef struct {
@@ -262,7 +263,7 @@ static int start_operation(void *arg)
     cake_cluster_operation_t request;
     if (start->request == NULL || cake__options_copy(&request, sizeof request, start->request) != 0)
         return CAKE_EINVAL;
-    const cake__cluster_action_t *action = find_action(request.action);
+    const cake__cluster_action_t *action = start->action != NULL ? start->action : find_action(request.action);
     if (action == NULL || (request.group != NULL && strlen(request.group) > CAKE_GROUP_NAME_MAX))
         return CAKE_EINVAL;
     operations_t *all;
@@ -296,11 +297,17 @@ static int start_operation(void *arg)
     return 0;
 }
 
+int cake__operation_start(cake_node_t *node, const cake__cluster_action_t *action,
+                          const cake_cluster_operation_t *request, cake_cluster_outcome_fn fn, void *arg)
+{
+    operation_start_t start = {node, request, fn, arg, action};
+    return fn == NULL ? CAKE_EINVAL : cake__node_call(node, start_operation, &start);
+}
+
 int cake_cluster_operate_async(cake_node_t *node, const cake_cluster_operation_t *operation, cake_cluster_outcome_fn fn,
                                void *arg)
 {
-    operation_start_t start = {node, operation, fn, arg};
-    return fn == NULL ? CAKE_EINVAL : cake__node_call(node, start_operation, &start);
+    return cake__operation_start(node, NULL, operation, fn, arg);
 }
 
 /* ---- The blocking call ------------------------------------------------------------------------------------------- */

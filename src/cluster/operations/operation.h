@@ -62,6 +62,10 @@ struct cake__operation {
     void *arg;
 };
 
+/* Works like cake_cluster_operate_async. If action is not NULL, it replaces request->action. */
+int cake__operation_start(cake_node_t *node, const cake__cluster_action_t *action,
+                          const cake_cluster_operation_t *request, cake_cluster_outcome_fn fn, void *arg);
+
 /* These two functions enclose each asynchronous call, which must have a timeout. The operation lives until its last
  * call has ended. Its next step runs at the next tick. */
 void cake__operation_begin_call(cake__operation_t *operation);

@@ -9,6 +9,11 @@ bool cake__group_follows_voters(const cake_group_t *group)
            cake__record(registers)->database_replicas != 0;
 }
 
+bool cake__groups_are_paused(const cake_groups_t *groups)
+{
+    return cake__record(groups->options.registers)->is_paused;
+}
+
 /* ---- Replica counts ---------------------------------------------------------------------------------------------- */
 
 unsigned cake__groups_wanted_replicas(const cake_groups_t *groups)

@@ -5,6 +5,7 @@
  * (node/domain.h) matter more than scores. The database prefers the
  * voters of the registers instead (placement.h), and a shard prefers the nodes of cake__executor_prefer. */
 #include "group/placement/placement.h"
+#include "group/placement/ring.h"
 
 #include <limits.h>
 
@@ -269,7 +270,8 @@ static cake__raft_set_t find_misplaced(cake__group_replica_t *replica)
 }
 
 /* Returns the voter that shares a failure domain, if the learner or the best further node would share less. The
- * planner spreads the shards, and the database moves only among the voters of the registers. */
+ * planner spreads the shards, and the database moves only among the voters of the registers. During a
+ * pause, only a move that already has its learner continues. */
 static cake__raft_set_t find_crowded(cake__group_replica_t *replica)
 {
     const cake_group_t *group = replica->group;
@@ -278,7 +280,8 @@ static cake__raft_set_t find_crowded(cake__group_replica_t *replica)
     const unsigned voters = (unsigned)__builtin_popcount(next.new_voters);
     if (group->is_shard || (cake__group_is_database(group) && !cake__group_follows_voters(group)) ||
         (next.new_voters & ~cake__replica_reachable(replica)) != 0 ||
-        (next.count == voters && !add_best_node(group, group->id, &next, 0)))
+        (next.count == voters &&
+         (cake__groups_are_paused(group->groups) || !add_best_node(group, group->id, &next, 0))))
         return 0;
     for (unsigned i = 0; i < next.count; i++)
         domains[i] = cake__groups_domain_of(group->groups, cake__raft_node_of(next.members[i].id));

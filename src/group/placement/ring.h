@@ -21,6 +21,9 @@ cake__host_state_t cake__groups_host_state(const cake_groups_t *groups, uint16_t
  * while this node does not know the count. */
 unsigned cake__groups_wanted_replicas(const cake_groups_t *groups);
 
+/* intents.c: Returns whether an operator has stopped the moves that only improve the placement of data. */
+bool cake__groups_are_paused(const cake_groups_t *groups);
+
 /* Orders distinct node IDs into a ring that alternates data centers and machines. A new node with the highest ID leaves
  * the order of the other nodes unchanged. Returns the count, or 0 if there is no memory. */
 size_t cake__groups_ring(const cake_groups_t *groups, uint16_t *node_ids, size_t count);

@@ -641,8 +641,8 @@ bool cake__place_shards(const cake__placement_t *placement)
                 has_changed |= repair_shard(placement, layout, keyspace->replicas);
         }
     }
-    if (placement->is_balanced && !has_changed)
-        return false;
+    if (placement->is_paused || (placement->is_balanced && !has_changed))
+        return has_changed;
     unsigned moves = 0;
     for (const cake__planned_keyspace_t *keyspace = plan->keyspaces; keyspace < end; keyspace++) {
         count_loads(placement, keyspace);

@@ -37,6 +37,7 @@ typedef struct cake__placement {
     cake__shard_host_t *hosts; /* Every member of a layout is among the hosts. */
     size_t host_count;
     bool is_balanced; /* An earlier round has found no move for balance with the same plan and hosts. */
+    bool is_paused;   /* An operator has stopped the moves for balance. */
     /* This is the Unix time if the plan may record losses and lineages, and 0 while a node cannot read them. */
     uint64_t now_ms;
 } cake__placement_t;

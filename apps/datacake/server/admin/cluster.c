@@ -3,6 +3,7 @@
  * The operation runs on the node's event loop and needs no thread. It is canceled when its client has gone. */
 #include "server/admin/cluster.h"
 
+#include "cluster/operations/for_server.h"
 #include "server/http/consistent.h"
 
 #include <stdlib.h>
@@ -11,10 +12,11 @@
 #include <datacake/cluster.h>
 #include <datacake/group.h>
 
-#define TIMEOUT_MAX_MS (7 * 24 * 3600 * 1000)
-#define UNSENT_MAX     (64u << 10) /* Progress is dropped while the client has this many bytes left to read. */
-#define NEEDS_CONFIRM  "needs_confirm"
-#define TOO_MANY       "this node is already running too many operations; wait until one has ended, or use another node"
+#define TIMEOUT_MAX_MS    (7 * 24 * 3600 * 1000)
+#define VERIFY_TIMEOUT_MS (3600 * 1000)
+#define UNSENT_MAX        (64u << 10) /* Progress is dropped while the client has this many bytes left to read. */
+#define NEEDS_CONFIRM     "needs_confirm"
+#define TOO_MANY          "this node is already running too many operations; wait until one has ended, or use another node"
 
 /* The request and the operation share this struct, and the last of them to end frees it. */
 typedef struct {
@@ -203,8 +205,15 @@ static const char *read_operation(json_t *body, cake_cluster_operation_t *operat
     return is_valid ? NULL : example;
 }
 
-static int start_job(request_t *request, cake_cluster_operation_t *operation, bool is_streamed)
+typedef int (*operation_start_fn)(cake_node_t *node, const cake_cluster_operation_t *operation,
+                                  cake_cluster_outcome_fn fn, void *arg);
+
+static int start_job(request_t *request, operation_start_fn start, cake_cluster_operation_t *operation,
+                     bool is_streamed)
 {
+    operation->on_progress = on_progress;
+    operation->is_canceled = is_canceled;
+    operation->on_line = on_line;
     cluster_job_t *job = request->own = operation->arg = calloc(1, sizeof *job);
     if (job == NULL)
         return CAKE_ENOMEM;
@@ -213,7 +222,7 @@ static int start_job(request_t *request, cake_cluster_operation_t *operation, bo
     pthread_mutex_init(&job->lock, NULL);
     int err = CAKE_ECLOSED;
     if (http_enter(request->http)) {
-        err = cake_cluster_operate_async(request->http->options.node, operation, on_outcome, job);
+        err = start(request->http->options.node, operation, on_outcome, job);
         http_leave(request->http);
     }
     if (err != 0)
@@ -227,18 +236,14 @@ static httpd_next_t serve_operation(request_t *request, cake_cluster_action_t ac
         return respond_when_done(request, request->own);
     const text_t *text = &request->body;
     const bool is_streamed = request_query_flag(request, "progress");
-    cake_cluster_operation_t operation = {.size = sizeof operation,
-                                          .action = action,
-                                          .on_progress = on_progress,
-                                          .is_canceled = is_canceled,
-                                          .on_line = on_line};
+    cake_cluster_operation_t operation = {.size = sizeof operation, .action = action};
     json_t *body = text->len == 0 ? json_object() : json_loadb(text->data, text->len, JSON_REJECT_DUPLICATES, NULL);
     const char *example = read_operation(body, &operation);
     if (example != NULL)
         request_refuse(request, 400, "invalid_argument", "the body must look like %s", example);
     else if (action == CAKE_CLUSTER_CREATE_KEYSPACE)
         consistent_refuse_sharding(request, operation.keyspace);
-    const int err = request->refusal != 0 ? 0 : start_job(request, &operation, is_streamed);
+    const int err = request->refusal != 0 ? 0 : start_job(request, cake_cluster_operate_async, &operation, is_streamed);
     json_decref(body);
     if (request->refusal != 0 || err != 0)
         return request_error(request, err, err == CAKE_EBUSY ? TOO_MANY : NULL);
@@ -265,6 +270,14 @@ httpd_next_t cluster_recover(request_t *request)
 httpd_next_t cluster_create_keyspace(request_t *request)
 {
     return serve_operation(request, CAKE_CLUSTER_CREATE_KEYSPACE);
+}
+
+httpd_next_t cluster_verify_registers(request_t *request)
+{
+    cake_cluster_operation_t operation = {.size = sizeof operation, .timeout_ms = VERIFY_TIMEOUT_MS};
+    const int err = request->own != NULL ? 0 : start_job(request, cake__cluster_verify_registers, &operation, false);
+    return err != 0 ? request_error(request, err, err == CAKE_EBUSY ? TOO_MANY : NULL)
+                    : respond_when_done(request, request->own);
 }
 
 void cluster_end_operation(request_t *request)

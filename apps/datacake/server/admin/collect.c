@@ -145,7 +145,7 @@ int survey_ask(http_t *http, const char *path, const json_t *body, report_fn ser
 int survey_take(http_t *http, survey_t *survey)
 {
     const int err = survey_ask(http, REPORT_PATH, NULL, report_create, survey);
-    if (err != 0 || json_object_set_new(survey->local->report, "shards", shards_describe(http->options.redis)) == 0)
+    if (err != 0 || json_object_set_new(survey->local->report, "shards", shards_describe(&http->options)) == 0)
         return err;
     return CAKE_ENOMEM;
 }

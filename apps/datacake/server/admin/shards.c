@@ -1,6 +1,9 @@
 #include "server/admin/shards.h"
 
+#include "cluster/operations/for_server.h"
 #include "server/http/store_shards.h"
+
+#define PAUSE_TIMEOUT_MS 15000u
 
 /* ---- Describing -------------------------------------------------------------------------------------------------- */
 
@@ -53,13 +56,17 @@ static void describe_layout(const cake_redis_layout_t *layout, void *out)
                                 "databases", databases, "shards", shards);
 }
 
-json_t *shards_describe(cake_redis_t *redis)
+json_t *shards_describe(const http_options_t *options)
 {
     json_t *result = NULL;
-    if (redis == NULL)
+    if (options->redis == NULL)
         describe_layout(&(cake_redis_layout_t){0}, (void *)&result);
     else
-        (void)cake_redis_get_layout(redis, describe_layout, (void *)&result);
+        (void)cake_redis_get_layout(options->redis, describe_layout, (void *)&result);
+    if (cake__cluster_is_paused(options->node)) {
+        json_object_set_new(result, "paused", json_true());
+        json_object_set_new(result, "all_data", json_true());
+    }
     return result;
 }
 
@@ -69,7 +76,7 @@ httpd_next_t shards_get(request_t *request)
         return HTTPD_GO_ON;
     if (request->answer.err != 0)
         return request_answer_error(request);
-    json_t *result = shards_describe(request->http->options.redis);
+    json_t *result = shards_describe(&request->http->options);
     if (json_object_set_new(result, "store", store_shards_describe(request->own)) == 0)
         return request_json(request, 200, result, 0);
     json_decref(result);
@@ -78,29 +85,74 @@ httpd_next_t shards_get(request_t *request)
 
 /* ---- Pausing ----------------------------------------------------------------------------------------------------- */
 
-static void on_paused(int err, void *request)
+/* The pause is stored in the cluster record. While a node is too old for that, only the sharded databases can pause,
+ * and their home group stores the pause. A resume clears both places. */
+typedef enum { STAGE_RECORD, STAGE_HOME_GROUP } pause_stage_t;
+
+static void on_recorded(int err, const cake_cluster_outcome_t *outcome, void *request)
+{
+    request_done(&(cake_result_t){.err = err == CAKE_ECANCELED ? CAKE_ECLOSED : err, .message = outcome->message},
+                 request);
+}
+
+static bool is_server_stopping(void *http)
+{
+    return atomic_load(&((http_t *)http)->is_stopping);
+}
+
+static httpd_next_t change_record(request_t *request, bool is_paused)
+{
+    http_t *http = request->http; /* The request may be freed as soon as the operation has started. */
+    const cake_cluster_operation_t operation = {
+        .size = sizeof operation, .timeout_ms = PAUSE_TIMEOUT_MS, .is_canceled = is_server_stopping, .arg = http};
+    if (!http_enter(http))
+        return request_error(request, CAKE_ECLOSED, NULL);
+    request->number = STAGE_RECORD;
+    request_suspend(request);
+    const int err = is_paused ? cake__cluster_pause_moves(http->options.node, &operation, on_recorded, request)
+                              : cake__cluster_resume_moves(http->options.node, &operation, on_recorded, request);
+    http_leave(http);
+    if (err != 0)
+        request_not_started(request, err);
+    return HTTPD_GO_ON;
+}
+
+static void on_home_group_changed(int err, void *request)
 {
     request_done(&(cake_result_t){.err = err, .message = ""}, request);
 }
 
-static httpd_next_t set_paused(request_t *request, bool is_paused)
+static httpd_next_t change_home_group(request_t *request, bool is_paused)
 {
-    const http_options_t *options = &request->http->options;
-    if (request->is_started && request->answer.err == 0)
-        return request_json(request, 200, json_pack("{s:b}", "paused", is_paused), 0);
-    if (request->is_started && request->answer.err == CAKE_EVERSION)
-        return request_error(request, CAKE_EVERSION, "a node's version has no shards; finish the upgrade first");
-    if (request->is_started)
-        return request_error(request, request->answer.err,
-                             "the home group has not confirmed the change; run datacake doctor, and try again");
-    if (options->consistent_dbs == 0)
-        return request_error(request, CAKE_ECONFLICT,
-                             "this node has no consistent database, so it has no shards; see --redis-db");
+    request->number = STAGE_HOME_GROUP;
+    request->answer.err = 0;
     request_suspend(request);
-    const int err = cake_redis_pause_moves_async(options->redis, is_paused, on_paused, request);
+    const int err =
+        cake_redis_pause_moves_async(request->http->options.redis, is_paused, on_home_group_changed, request);
     if (err != 0)
         request_not_started(request, err);
     return HTTPD_GO_ON;
+}
+
+static httpd_next_t set_paused(request_t *request, bool is_paused)
+{
+    if (!request->is_started)
+        return change_record(request, is_paused);
+    const int err = request->answer.err;
+    const bool is_record = request->number == STAGE_RECORD;
+    if (is_record && request->http->options.consistent_dbs != 0 && err == (is_paused ? CAKE_EVERSION : 0))
+        return change_home_group(request, is_paused);
+    if (err == 0)
+        return request_json(request, 200,
+                            is_paused ? json_pack("{s:b,s:b}", "paused", true, "all_data", is_record)
+                                      : json_pack("{s:b}", "paused", false),
+                            0);
+    if (is_record)
+        return request_error(request, err, request->answer.message);
+    return request_error(request, err,
+                         err == CAKE_EVERSION
+                             ? "a node's version has no shards; finish the upgrade first"
+                             : "the home group has not confirmed the change; run datacake doctor, and try again");
 }
 
 httpd_next_t shards_pause(request_t *request)

@@ -8,7 +8,7 @@ httpd_next_t shards_get(request_t *request);
 httpd_next_t shards_pause(request_t *request);
 httpd_next_t shards_resume(request_t *request);
 
-/* Describes the sharded databases. Returns NULL if memory is short or the node is stopping. redis may be NULL. */
-json_t *shards_describe(cake_redis_t *redis);
+/* Describes the sharded databases. Returns NULL if memory is short or the node is stopping. */
+json_t *shards_describe(const http_options_t *options);
 
 #endif

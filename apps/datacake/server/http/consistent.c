@@ -31,7 +31,7 @@ void consistent_check_keyspace(request_t *request)
     if (request->is_consistent && !has_root(request, "/consistent/") && request->route->finish != bulk_finish)
         request_refuse(request, 400, "consistent_keyspace",
                        "this keyspace belongs to the consistent Redis database %u; use a Redis client, the HTTP routes "
-                       "under /consistent/, or datacake get, put, del, ls, export and import",
+                       "under /consistent/, or datacake get, put, del, ls, export, import and drop --db",
                        request->db);
     else if (request->is_consistent && (cake_redis_held_dbs(options->redis) >> request->db & 1) != 0)
         request_refuse(request, 409, "conflict",

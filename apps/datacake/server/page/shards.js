@@ -80,7 +80,9 @@ const togglePause = paused => request("POST", `cluster/shards/${paused ? "resume
 
 function layout({ paused, misplaced_buckets, unserved_buckets, databases, shards, store }) {
   const keyspaces = store.keyspaces.map(keyspaceCard);
-  if (databases.length === 0 && keyspaces.length > 0) return keyspaces;
+  const pause = [paused && badge("Paused", "warning"),
+    session.admin && button(paused ? "Resume moves" : "Pause moves", () => togglePause(paused))];
+  if (databases.length === 0 && keyspaces.length > 0) return [card("Moves", pause), keyspaces];
   if (databases.length === 0) {
     return card("Shards", null,
       empty("No sharded databases", "To shard database 0, run: datacake config set db.0 consistent,sharded"));
@@ -89,9 +91,7 @@ function layout({ paused, misplaced_buckets, unserved_buckets, databases, shards
     : unserved_buckets === 0 && badge("Balanced", "ok");
   return [
     databases.map(database => databaseMap(database, shards)),
-    card("Shards", [balance, paused && badge("Paused", "warning"),
-      session.admin && button(paused ? "Resume moves" : "Pause moves", () => togglePause(paused))],
-    table(COLUMNS, shards)),
+    card("Shards", [balance, pause], table(COLUMNS, shards)),
     keyspaces,
   ];
 }

@@ -1,4 +1,5 @@
 /* shards_api.c has the functions of datacake/redis.h that inspect and control sharding. */
+#include "group/placement/ring.h"
 #include "resp/modes/consistent/control/control.h"
 #include "resp/modes/consistent/node/shard_check.h"
 #include "resp/server/server.h"
@@ -64,6 +65,7 @@ static int report_layout(void *arg)
     const cake_alloc_t *alloc = request->server->alloc;
     const cake__shard_plan_t *plan = &request->server->consistent.sharding.plan;
     const cake__bucket_maps_t *maps = &request->server->consistent.sharding.maps;
+    const cake_groups_t *groups = request->server->consistent.dbs == 0 ? NULL : request->server->consistent.groups;
     cake_redis_shard_t *shards = cake__calloc(alloc, plan->count + 1, sizeof *shards);
     const cake_redis_shard_t **pointers =
         (const cake_redis_shard_t **)cake__calloc(alloc, plan->count + 1, sizeof(void *));
@@ -72,7 +74,7 @@ static int report_layout(void *arg)
                                   .shard_count = plan->sharded_dbs != 0 || plan->count > 1 ? plan->count : 0,
                                   .returning_dbs = plan->sharded_dbs & ~plan->wanted_dbs,
                                   .misplaced_buckets = request->server->consistent.sharding.misplaced_buckets,
-                                  .is_paused = plan->is_paused};
+                                  .is_paused = plan->is_paused || (groups != NULL && cake__groups_are_paused(groups))};
     for (size_t i = 0; err == 0 && i < plan->count; i++) {
         shards[i] = describe_shard(&request->server->consistent, &plan->shards[i]);
         pointers[i] = &shards[i];

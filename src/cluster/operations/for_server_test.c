@@ -1,0 +1,131 @@
+/* These tests cover the pause of sharded keyspaces, and the verification of registers. ctest: no-tsan: one thread */
+#include <stdlib.h>
+
+#include "cluster/operations/for_server.h"
+#include "cluster/sharded_test.h"
+
+typedef int (*start_fn)(cake_node_t *node, const cake_cluster_operation_t *operation, cake_cluster_outcome_fn fn,
+                        void *arg);
+
+typedef struct {
+    bool is_done;
+    int err;
+    cake_cluster_outcome_t outcome;
+} operated_t;
+
+static void on_operated(int err, const cake_cluster_outcome_t *outcome, void *arg)
+{
+    *(operated_t *)arg = (operated_t){true, err, *outcome};
+}
+
+static void expect(voting_t *voting, int id, start_fn start, int err, const char *words)
+{
+    const cake_cluster_operation_t operation = CAKE_CLUSTER_OPERATION_INIT;
+    operated_t operated = {0};
+    assert_int_equal(start(voting->cluster.members[id].node, &operation, on_operated, &operated), 0);
+    while (!operated.is_done)
+        pass_ms(voting, 10);
+    if (operated.err != err || strstr(operated.outcome.message, words) == NULL)
+        fail_msg("expected \"%s\", but got %s: %s", words, cake_err_name(operated.err), operated.outcome.message);
+}
+
+/* ---- Pausing ----------------------------------------------------------------------------------------------------- */
+
+/* Returns the number of shards of which the node is a voter, once the moves have ended. */
+static unsigned count_shards(voting_t *voting, int id)
+{
+    unsigned count = 0;
+    pass_ms(voting, 10000);
+    await_placement(voting);
+    const cake__sharded_t *sharded = sharded_at(voting, 1);
+    for (unsigned i = 0; i < sharded->definition.shard_count; i++) {
+        const cake__layout_t *layout = &sharded->shards[i].layout;
+        count += (cake__layout_find(layout, (uint16_t)id) & cake__layout_voters(layout)) != 0;
+    }
+    return count;
+}
+
+static void a_new_node_gets_no_shard_during_a_pause(void **state)
+{
+    voting_t voting = {0};
+    sharded_open(&voting, 3, 8, 3, NULL);
+    expect(&voting, 2, cake__cluster_pause_moves, 0, "");
+    for (int id = 1; id <= 3; id++)
+        assert_true(cake__cluster_is_paused(voting.cluster.members[id].node));
+    for (int id = 1; id <= 3; id++)
+        crash(&voting, id);
+    for (int id = 1; id <= 3; id++)
+        restart(&voting, id);
+    assert_int_equal(count_shards(&voting, add_node(&voting)), 0);
+    expect(&voting, 4, cake__cluster_resume_moves, 0, "");
+    assert_int_equal(count_shards(&voting, 4), 6);
+    voting_close(&voting);
+}
+
+static void a_pause_stops_neither_a_drain_nor_a_replacement(void **state)
+{
+    voting_t voting = {.options.replace_after_ms = 20000};
+    sharded_open(&voting, 3, 8, 3, NULL);
+    expect(&voting, 1, cake__cluster_pause_moves, 0, "");
+    assert_int_equal(count_shards(&voting, add_node(&voting)), 0);
+    const cake_cluster_operation_t drain = {
+        .size = sizeof drain, .action = CAKE_CLUSTER_FORGET, .node_id = 3, .drain = true};
+    assert_int_equal(cake_cluster_operate(voting.cluster.members[1].node, &drain, NULL), 0);
+    crash(&voting, 3);
+    assert_int_equal(count_shards(&voting, 4), 8);
+
+    assert_int_equal(count_shards(&voting, add_node(&voting)), 0);
+    crash(&voting, 2);
+    pass_ms(&voting, 40000);
+    assert_int_equal(count_shards(&voting, 5), 8);
+    voting_close(&voting);
+}
+
+static void an_older_node_prevents_a_pause(void **state)
+{
+    voting_t voting = {0};
+    voting_open(&voting, 3);
+    cluster_add(&voting.cluster);
+    voting.cluster.members[4].is_released = true;
+    cluster_start(&voting.cluster, 4);
+    pass_ms(&voting, 5000);
+    expect(&voting, 1, cake__cluster_pause_moves, CAKE_EVERSION, "cluster settings");
+    assert_false(cake__cluster_is_paused(voting.cluster.members[1].node));
+    expect(&voting, 1, cake__cluster_resume_moves, 0, "");
+    voting_close(&voting);
+}
+
+/* ---- Verifying --------------------------------------------------------------------------------------------------- */
+
+/* The automatic repair is off in these clusters. */
+static void a_verification_repairs_a_voter_that_has_missed_changes(void **state)
+{
+    voting_t voting = {0};
+    voting_open(&voting, 3);
+    expect(&voting, 1, cake__cluster_verify_registers, 0, "on nodes 1, 2, 3");
+    crash(&voting, 3);
+    pass_ms(&voting, 20000);
+    assert_int_equal(put_if(&voting, 1, "a", "1", 0, NULL), 0);
+    assert_int_equal(put_if(&voting, 1, "b", "1", 0, NULL), 0);
+    expect(&voting, 1, cake__cluster_verify_registers, CAKE_ENOTENOUGHNODES, "not compared on node 3");
+    restart(&voting, 3);
+    expect(&voting, 2, cake__cluster_verify_registers, 0, "2 differed between nodes 1, 2, 3, repaired");
+    expect(&voting, 3, cake__cluster_verify_registers, 0, "equal on nodes 1, 2, 3");
+
+    crash(&voting, 2);
+    crash(&voting, 3);
+    expect(&voting, 1, cake__cluster_verify_registers, CAKE_ENOTENOUGHNODES, "no majority of the voters responds");
+    voting_close(&voting);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_new_node_gets_no_shard_during_a_pause),
+        cmocka_unit_test(a_pause_stops_neither_a_drain_nor_a_replacement),
+        cmocka_unit_test(an_older_node_prevents_a_pause),
+        cmocka_unit_test(a_verification_repairs_a_voter_that_has_missed_changes),
+    };
+    cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
