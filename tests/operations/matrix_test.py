@@ -149,7 +149,7 @@ def can_download_rdb(kind, _):
 
 
 def is_unsharded(node):
-    return not node.ask("GET", "/cluster/shards").json()["databases"]
+    return not node.ask("GET", "/cluster/shards").json()["shards"]
 
 
 def can_change_mode(kind, _):
@@ -180,7 +180,7 @@ def can_verify(kind, _):
     line = {"Consistent database": "consistent databases: equal checksums in 1 of 1 group",
             "Sharded database": r"sharded databases: equal checksums in (\d) of \1 shards",
             "Keyspace": "node 3 .*  equal",
-            "Registers": r"registers: (equal on|\d+ differed between) nodes 1, 2, 3.*",
+            "Registers": r"registers: (equal on|\d+ differed between) nodes \d, \d, \d.*",
             "Groups of programs": "groups of programs: equal results in 1 of 1 group"}[kind.title]
     return re.search(f"(?m)^{line}$", verify(kind.node)) is not None
 
