@@ -306,7 +306,7 @@ class ScriptedNode(http.server.BaseHTTPRequestHandler):
             body = {"groups": [{"name": "datacake.redis", "leader": 1,
                                 "members": [{"id": 1, "reachable": True}, {"id": 2, "reachable": bool(others)}],
                                 "replicas": [{"id": 1, "commit_index": 5, "applied_index": 5}, *others]}]}
-        elif self.path == "/acceptors/verify":
+        elif self.path == "/cluster/verify-registers":
             status = 404
         self.send_response(status)
         self.end_headers()

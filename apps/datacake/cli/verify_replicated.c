@@ -183,7 +183,7 @@ json_t *verify_replicated(const args_t *args)
         check_groups(args, &report, targets);
     }
     json_decref(targets);
-    json_t *outcome = fetch(args, &report, "registers", "POST", "/acceptors/verify");
+    json_t *outcome = fetch(args, &report, "registers", "POST", "/cluster/verify-registers");
     if (outcome != NULL)
         add_finding(&report, "registers", "equal", json_string(text_of(outcome, "message")));
     json_decref(outcome);
