@@ -419,7 +419,7 @@ typedef struct cake_redis_layout {
     uint32_t misplaced_buckets;
     /* This many buckets belong to shards without a leader. */
     uint32_t unserved_buckets;
-    /* This member is true if cake_redis_pause_moves_async has stopped the moves. */
+    /* This member is true if cake_redis_pause_moves_async or `datacake shards --pause` has stopped the moves. */
     bool is_paused;
 } cake_redis_layout_t;
 

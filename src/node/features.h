@@ -44,8 +44,8 @@
  *   OWNERS            records who owns the buckets of a sharded database, and reports that after a recovery
  *   LINEAGES          records the lost shards of keyspaces and the lineage of each copy, closes a keyspace's name,
  *                     and refuses forwarded requests while its copy lags
- *   SETTINGS          follows the settings of the cluster, if it is a server (cluster/for_server.h), and deletes a
- *                     stored setting of the consistent databases */
+ *   SETTINGS          follows the settings of the cluster, if it is a server (cluster/for_server.h), deletes a
+ *                     stored setting of the consistent databases, and obeys the pause in the cluster record */
 #define CAKE__FEATURES(X)                                                                                              \
     X(TELLS, 0, "versions")                                                                                            \
     X(SETTLES, 1, "settling")                                                                                          \

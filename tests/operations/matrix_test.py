@@ -2,6 +2,7 @@
 
 Each row has a function, which returns whether the operation covers a kind of data. Before it returns False, it checks
 that the error names the data and the remedy."""
+# ctest: no-tsan: other tests run the threads of each operation
 import binascii
 import functools
 import http.server

@@ -14,7 +14,7 @@
 
 #define TIMEOUT_MAX_MS    (7 * 24 * 3600 * 1000)
 #define VERIFY_TIMEOUT_MS (3600 * 1000)
-#define UNSENT_MAX        (64u << 10) /* Progress is dropped while the client has this many bytes left to read. */
+#define UNSENT_MAX        (64u << 10) /* Progress is dropped while the client has this many unread bytes. */
 #define NEEDS_CONFIRM     "needs_confirm"
 #define TOO_MANY          "this node is already running too many operations; wait until one has ended, or use another node"
 
