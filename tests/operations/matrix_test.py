@@ -332,7 +332,8 @@ def test_verify_names_the_replicas_that_differ_or_are_down(_):
             "consistent databases: equal checksums in 1 of 1 group",
             "registers: not compared, because the node's version is too old"]
         result = verify_with([[lagging], [differing]])
-        assert result.status == 5 and b"datacake.redis differs on node 2. The state differs.\n" in result.out, result.out
+        refused(result, 5, "the replicas of a group differ")
+        assert b"datacake.redis differs on node 2. The state differs.\n" in result.out, result.out
         result = verify_with([[]], "--json")
         finding = json.loads(result.out)["other_data"][0]
         assert result.status == 5 and finding["result"] == "not_compared" and "on node 2" in finding["message"], finding

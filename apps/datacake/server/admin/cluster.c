@@ -12,11 +12,11 @@
 #include <datacake/cluster.h>
 #include <datacake/group.h>
 
-#define TIMEOUT_MAX_MS    (7 * 24 * 3600 * 1000)
-#define VERIFY_TIMEOUT_MS (3600 * 1000)
-#define UNSENT_MAX        (64u << 10) /* Progress is dropped while the client has this many unread bytes. */
-#define NEEDS_CONFIRM     "needs_confirm"
-#define TOO_MANY          "this node is already running too many operations; wait until one has ended, or use another node"
+#define TIMEOUT_MAX_MS (7 * 24 * 3600 * 1000)
+#define VERIFY_MAX_MS  (3600 * 1000)
+#define UNSENT_MAX     (64u << 10) /* Progress is dropped while the client has this many bytes left to read. */
+#define NEEDS_CONFIRM  "needs_confirm"
+#define TOO_MANY       "this node is already running too many operations; wait until one has ended, or use another node"
 
 /* The request and the operation share this struct, and the last of them to end frees it. */
 typedef struct {
@@ -274,7 +274,7 @@ httpd_next_t cluster_create_keyspace(request_t *request)
 
 httpd_next_t cluster_verify_registers(request_t *request)
 {
-    cake_cluster_operation_t operation = {.size = sizeof operation, .timeout_ms = VERIFY_TIMEOUT_MS};
+    cake_cluster_operation_t operation = {.size = sizeof operation, .timeout_ms = VERIFY_MAX_MS};
     const int err = request->own != NULL ? 0 : start_job(request, cake__cluster_verify_registers, &operation, false);
     return err != 0 ? request_error(request, err, err == CAKE_EBUSY ? TOO_MANY : NULL)
                     : respond_when_done(request, request->own);
