@@ -11,6 +11,7 @@
  *   DIR/snapshots/   the snapshots of those groups
  *   DIR/consistent   the numbers of the Redis databases that this node has served as consistent, one per line
  *   DIR/strong       the numbers of the Redis databases whose keys are in mode strong (conversion/record.h)
+ *   DIR/programs     an empty file, which says that a restore has brought the groups of programs to this server
  *   DIR/seeds        the addresses that `datacake redis --join` has named, one per line
  *   DIR/diverged/    up to three backups of a replica of those databases that differed from the other replicas
  *   DIR/unfinished   only in copies that are being made or were cut short (draft.h): no node starts there
@@ -31,6 +32,7 @@
 #define CAKE__DATADIR_UNFINISHED "unfinished"
 /* The Python package of version 0.4.0 gave the marker this name. */
 #define CAKE__DATADIR_PYTHON_UNFINISHED "datacake-unfinished"
+#define CAKE__DATADIR_PROGRAMS          "programs"
 #define CAKE__DATADIR_WAL               "wal"
 #define CAKE__DATADIR_SNAPSHOTS         "snapshots"
 #define CAKE__DATADIR_CONSISTENT        "consistent"

@@ -161,7 +161,7 @@ bool cake__draft_fits(const char *dir)
         fits = is_any_of(name, ".", "..", "lost+found") ||
                (is_marked &&
                 (is_any_of(name, CAKE__DATADIR_UNFINISHED, CAKE__DATADIR_PYTHON_UNFINISHED, CAKE__DRAFT_UNPACKED) ||
-                 cake__manifest_is_entry(name)));
+                 strcmp(name, CAKE__DATADIR_PROGRAMS) == 0 || cake__manifest_is_entry(name)));
     }
     closedir(listing);
     errno = 0;

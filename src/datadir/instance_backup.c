@@ -191,7 +191,8 @@ static void note_omitted_group(const char *name, void *arg)
  * data, so the backup is only marked as partial. A restore would reject a backup without the Redis databases. */
 static int check_groups(work_t *work)
 {
-    const int err = cake__snapshot_find_omitted_groups(&work->draft, &work->owner, note_omitted_group, work);
+    const int err =
+        cake__snapshot_find_omitted_groups(&work->draft, &work->owner, &work->info, note_omitted_group, work);
     if (err != 0 || work->omitted_count == 0)
         return err;
     if (work->lacks_redis)

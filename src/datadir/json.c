@@ -9,7 +9,7 @@
 
 #include <sqlite3.h>
 
-#define COLUMNS_MAX    4
+#define COLUMNS_MAX    6
 #define FILE_BYTES_MAX (1u << 20)
 
 static int error_of(int code)

@@ -259,10 +259,14 @@ static int write_info(const cake__reporter_t *reporter, const char *dir, const c
     cake__buf_init(&json, cake__alloc_or_default(NULL));
     snprintf(head, sizeof head,
              "{\n  \"version\": \"%s\",\n  \"node_id\": %u,\n  \"created\": \"%s\",\n  \"keyspaces\": %llu,\n"
-             "  \"documents\": %llu,\n  \"warnings\": [",
+             "  \"documents\": %llu,\n",
              cake_version(), info->node_id, info->created, (unsigned long long)info->keyspaces,
              (unsigned long long)info->documents);
     put_text(&json, head);
+    snprintf(head, sizeof head, "  \"program_groups\": %llu,\n  \"has_consistent_databases\": %s,\n",
+             (unsigned long long)info->program_groups, info->has_only_programs ? "false" : "true");
+    put_text(&json, info->program_groups > 0 ? head : "");
+    put_text(&json, "  \"warnings\": [");
     for (const char *line = info->warnings, *end; (end = strchr(line, '\n')) != NULL; line = end + 1) {
         put_text(&json, line == info->warnings ? "" : ", ");
         if (cake__json_query("SELECT json_quote(?1)", cake__slice(line, (size_t)(end - line)), put_column, &json) != 0)
@@ -405,9 +409,12 @@ static int take_info(const char *const *columns, void *arg)
 {
     cake__backup_info_t *info = arg;
     uint64_t node_id;
-    const bool is_valid =
-        parse_count(columns[0], UINT16_MAX, &node_id) && copy_text(columns[1], info->created, sizeof info->created) &&
-        parse_count(columns[2], UINT64_MAX, &info->keyspaces) && parse_count(columns[3], UINT64_MAX, &info->documents);
+    const bool is_valid = parse_count(columns[0], UINT16_MAX, &node_id) &&
+                          copy_text(columns[1], info->created, sizeof info->created) &&
+                          parse_count(columns[2], UINT64_MAX, &info->keyspaces) &&
+                          parse_count(columns[3], UINT64_MAX, &info->documents) &&
+                          parse_count(columns[4], UINT64_MAX, &info->program_groups);
+    info->has_only_programs = columns[5] != NULL && strcmp(columns[5], "0") == 0;
     info->node_id = (unsigned)node_id;
     return is_valid ? 0 : CAKE_ECORRUPT;
 }
@@ -424,7 +431,9 @@ static int take_warning(const char *const *columns, void *arg)
 static int read_info(const manifest_checker_t *checker, cake__backup_info_t *info)
 {
     static const char query[] = "SELECT json_extract(?1, '$.node_id'), json_extract(?1, '$.created'), "
-                                "json_extract(?1, '$.keyspaces'), json_extract(?1, '$.documents')";
+                                "json_extract(?1, '$.keyspaces'), json_extract(?1, '$.documents'), "
+                                "ifnull(json_extract(?1, '$.program_groups'), 0), "
+                                "json_extract(?1, '$.has_consistent_databases')";
     int err = cake__json_query_file(query, checker->dir, CAKE__MANIFEST_INFO, take_info, info);
     if (err == 0)
         err = cake__json_query_file("SELECT value FROM json_each(?1, '$.warnings')", checker->dir, CAKE__MANIFEST_INFO,

@@ -33,7 +33,12 @@ typedef struct cake__backup_info {
     char created[32];
     /* These members count the keyspaces and the live documents of the store. */
     uint64_t keyspaces, documents;
-    bool has_consistent_dbs;
+    /* The backup has Raft groups. They include the consistent databases unless has_only_programs is true. */
+    bool has_consistent_dbs, has_only_programs;
+    /* The backup has the snapshots of this many groups of programs. */
+    uint64_t program_groups;
+    /* A restore has left out the keys of these sharded databases. */
+    uint32_t deferred_dbs;
     /* The manifest is that of Python 0.4.0, and has the checksums of a database with chunks (chunks.h). */
     bool has_python_chunks;
     /* The cluster has sharded keyspaces. The two counts and the stream ID come from the chunks (chunks.h), and not from

@@ -4,6 +4,7 @@
 #include "cluster/backup/restore.h"
 #include "datadir/convert.h"
 #include "datadir/keyspaces.h"
+#include "resp/modes/consistent/leader/for_server.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -271,7 +272,8 @@ static int copy_consistent_dbs(const cake__draft_t *draft, cake__backup_info_t *
                             draft->from);
     if (result == 0)
         result = copy_database(&snapshots, CAKE__DATADIR_SNAPSHOTS);
-    return result == 0 && wal.shards_mark == CAKE_SHARDS_IN_BACKUP[0] ? check_shards(&snapshots, info) : result;
+    const bool has_shards = wal.shards_mark == CAKE_SHARDS_IN_BACKUP[0] && info->deferred_dbs == 0;
+    return result == 0 && has_shards ? check_shards(&snapshots, info) : result;
 }
 
 /* The order keeps references intact. The registers follow the log, so they have the name of the group in the log. The
@@ -304,7 +306,7 @@ int cake__snapshot_copy(const cake__draft_t *draft, cake__backup_info_t *info)
     return result != 0 ? result : write_settings(draft, &owner);
 }
 
-/* Prepares the database with this index in `databases` for open_copy. */
+/* Prepares the database with this index in `databases` for open_copy. The groups need no owner. */
 static void name_database(database_copy_t *copy, const cake__draft_t *draft, const cake__datadir_owner_t *owner,
                           size_t index)
 {
@@ -341,7 +343,8 @@ int cake__snapshot_finish(const cake__draft_t *draft, const cake__datadir_owner_
 }
 
 int cake__snapshot_find_omitted_groups(const cake__draft_t *draft, const cake__datadir_owner_t *owner,
-                                       void (*on_group)(const char *name, void *arg), void *arg)
+                                       cake__backup_info_t *info, void (*on_group)(const char *name, void *arg),
+                                       void *arg)
 {
     database_copy_t registers, snapshots;
     cake_storage_t *register_storage = NULL, *snapshot_storage = NULL;
@@ -352,6 +355,8 @@ int cake__snapshot_find_omitted_groups(const cake__draft_t *draft, const cake__d
     int err = open_copy(&registers, &register_storage);
     if (err == 0 && cake__datadir_has(draft->path, databases[SNAPSHOTS]))
         err = open_copy(&snapshots, &snapshot_storage);
+    if (err == 0 && snapshot_storage != NULL)
+        err = cake__count_program_groups(snapshot_storage, &info->program_groups, &info->has_only_programs);
     if (err == 0)
         err = cake__find_omitted_groups(register_storage, snapshot_storage, on_group, arg);
     close_copy(&registers, register_storage);
@@ -428,6 +433,21 @@ int cake__snapshot_restore(const cake__draft_t *draft, cake__backup_info_t *info
 }
 
 /* ---- Founding a cluster ------------------------------------------------------------------------------------------ */
+
+int cake__snapshot_defer_databases(const cake__draft_t *draft, cake__backup_info_t *info)
+{
+    database_copy_t snapshots;
+    cake_storage_t *storage = NULL;
+    if (info->shard_bytes == 0)
+        return 0;
+    name_database(&snapshots, draft, NULL, SNAPSHOTS);
+    int err = open_copy(&snapshots, &storage);
+#ifdef CAKE__HAS_REDIS
+    err = err != 0 ? err : cake__stored_databases_defer(storage, &info->deferred_dbs);
+#endif
+    close_copy(&snapshots, storage);
+    return err == 0 ? 0 : report_failure(&snapshots, "rewrite the copy of", err);
+}
 
 int cake__snapshot_found_cluster(const cake__draft_t *draft, const cake__backup_info_t *info)
 {

@@ -119,7 +119,7 @@ static int send_chunk(cake__chunk_sink_t *sink, uint64_t number, cake_slice_t ch
     return status;
 }
 
-int restore_shards(const draft_job_t *job)
+int restore_keyspaces(const draft_job_t *job, bool is_optional)
 {
     loading_t loading = {.args = job->args};
     cake__backup_info_t info;
@@ -135,7 +135,10 @@ int restore_shards(const draft_job_t *job)
     status = job->is_archive ? archive_unpack(job, NULL, &sink) : cake__chunks_add_directory(&sink);
     client_close(loading.client);
     if (status == 0 && sink.checked.chunks == 0)
-        return fail(job->args, EXIT_NOT_FOUND, "%s has no sharded keyspaces", job->draft.from);
+        return is_optional ? 0
+                           : fail(job->args, EXIT_NOT_FOUND,
+                                  "%s has no sharded keyspaces, and no database of the node is waiting for its keys",
+                                  job->draft.from);
     if (status == 0)
         status = cake__chunks_finish(&sink, &info);
     if (status != 0)

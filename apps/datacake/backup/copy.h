@@ -7,7 +7,8 @@
 /* Runs datacake keyspace copy. */
 int keyspace_copy(const args_t *args);
 
-/* Sends the chunks of the backup job->draft.from to a node of the restored cluster. */
-int restore_shards(const draft_job_t *job);
+/* Sends the chunks of the backup job->draft.from to a node of the restored cluster. A backup without
+ * chunks is an error unless is_optional is true. */
+int restore_keyspaces(const draft_job_t *job, bool is_optional);
 
 #endif

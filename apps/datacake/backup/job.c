@@ -20,10 +20,20 @@ void job_init(draft_job_t *job, const args_t *args)
     *job = (draft_job_t){.args = args, .draft.reporter = {print_error, job}};
 }
 
+void job_allow_interruption(bool is_allowed)
+{
+    sigset_t signals;
+    sigemptyset(&signals);
+    sigaddset(&signals, SIGINT);
+    sigaddset(&signals, SIGTERM);
+    sigprocmask(is_allowed ? SIG_UNBLOCK : SIG_BLOCK, &signals, NULL);
+}
+
 static int run_child(const draft_job_t *job, job_fill_fn fill, cake__backup_info_t *info, pid_t parent)
 {
     signal(SIGBUS, SIG_DFL); /* A sanitizer would turn these two signals into an exit status. */
     signal(SIGSEGV, SIG_DFL);
+    signal(SIGTERM, SIG_DFL);
     signal(SIGXFSZ, SIG_IGN); /* A file size limit then causes an ordinary write error. */
     if (prctl(PR_SET_PDEATHSIG, SIGKILL) != 0 || getppid() != parent)
         return EXIT_OTHER;
@@ -83,10 +93,13 @@ int job_run(draft_job_t *job, job_fill_fn fill, cake__backup_info_t *info)
     signal(SIGCHLD, SIG_DFL); /* An inherited SIG_IGN would discard the exit status of the child. */
 
     int interruption = 0;
-    if (cake__draft_begin(&job->draft) != 0)
+    if (job->scratch != NULL && cake__draft_begin(&job->scratch->draft) != 0)
         return EXIT_OTHER;
-    const int status =
-        job_exit_status(cake__draft_end(&job->draft, fill_in_child(job, fill, info, &signals, &interruption)));
+    int status = job_exit_status(cake__draft_begin(&job->draft));
+    if (status == 0)
+        status = job_exit_status(cake__draft_end(&job->draft, fill_in_child(job, fill, info, &signals, &interruption)));
+    if (job->scratch != NULL)
+        (void)cake__draft_end(&job->scratch->draft, 0);
     if (interruption != 0) {
         if (job->interruption_text != NULL)
             fail(job->args, status, "interrupted; %s", job->interruption_text);

@@ -18,6 +18,8 @@ typedef struct draft_job {
     /* If this text is set, the child changes a cluster. The first interruption then reaches the child as SIGTERM, which
      * the child may unblock when it is safe to stop, and this text describes the outcome. */
     const char *interruption_text;
+    /* The child may also use the temporary draft of this job, which job_run creates and removes. It may be NULL. */
+    struct draft_job *scratch;
 } draft_job_t;
 
 /* Initializes a job that prints its errors. */
@@ -35,5 +37,8 @@ typedef int (*job_fill_fn)(const draft_job_t *job, cake__backup_info_t *info);
 /* Creates the draft, fills it, and publishes it. After an error, the draft is removed. SIGINT and SIGTERM remove the
  * draft too, and then end the process. Returns 0, or prints an error and returns the exit status. */
 int job_run(draft_job_t *job, job_fill_fn fill, cake__backup_info_t *info);
+
+/* Unblocks or blocks SIGINT and SIGTERM, which job_run leaves blocked in both processes. */
+void job_allow_interruption(bool is_allowed);
 
 #endif

@@ -90,14 +90,7 @@ static bool has_settled(const json_t *layout, long long db, bool is_sharded)
 
 static int fetch_layout(const args_t *args, json_t **layout)
 {
-    text_t path = TEXT_INIT(0);
-    response_t response;
-    text_add(&path, "/cluster/shards");
-    const int status = client_ask(args, "GET", &path, NULL, NULL, NULL, &response);
-    *layout = status == 0 ? json_loadb(response.body.data, response.body.len, 0, NULL) : NULL;
-    response_free(&response);
-    text_free(&path);
-    return status == 0 && *layout == NULL ? fail(args, EXIT_OTHER, "the node's response is not valid JSON") : status;
+    return fetch_json(args, "GET", "/cluster/shards", layout);
 }
 
 /* The cluster moves the buckets on its own, so an interrupted command only has to be repeated. */

@@ -6,19 +6,19 @@
  * pass asks again which keys exist, just before it writes each batch, because clients keep writing. */
 #include "cli/restore_part.h"
 
-#include "backup/contents.h"
 #include "backup/source.h"
-#include "common/json_fields.h"
+#include "client/ask.h"
 #include "common/lines.h"
-#include "migration/destination.h"
+#include "common/progress.h"
 #include "migration/register_copy.h"
 
-#include <signal.h>
 #include <stdio.h>
 
 #define BATCH_BYTES (1u << 20)
 #define SHOWN_MAX   20u /* Without --dry-run, the plan names this many keys. */
 #define TITLE_MAX   (CAKE_KEYSPACE_NAME_MAX + 32)
+
+static const char *const redis_flags[] = {"redis", "redis-ca", "redis-user", "redis-password", NULL};
 
 typedef struct {
     draft_job_t job;
@@ -28,6 +28,7 @@ typedef struct {
     char uuid[CAKE_UUID_TEXT_MAX];
     destination_t *destination;
     bool is_writing;
+    progress_t *progress;       /* Only the load of a whole database has this member. No client can see its keys yet. */
     uint64_t missing, existing; /* These members count the keys of the current pass. */
 } restore_t;
 
@@ -56,28 +57,21 @@ static uint64_t count_writes(const restore_t *restore)
     return restore->missing + (restore->destination->replaces ? restore->existing : 0);
 }
 
-static void allow_interruption(bool is_allowed)
-{
-    sigset_t signals;
-    sigemptyset(&signals);
-    sigaddset(&signals, SIGINT);
-    sigaddset(&signals, SIGTERM);
-    sigprocmask(is_allowed ? SIG_UNBLOCK : SIG_BLOCK, &signals, NULL);
-}
-
 /* A collection can take several writes. A repeated restore would keep a part of one, because its key exists. */
 static int write_batch(const restore_t *restore)
 {
     destination_t *destination = restore->destination;
     const key_batch_t *batch = &destination->batch;
-    allow_interruption(false);
+    if (restore->progress != NULL)
+        return destination->ops->write(destination);
+    job_allow_interruption(false);
     const int status = destination->ops->write(destination);
     for (size_t i = 0; status != 0 && !destination->has_atomic_keys && i < batch->count; i++) {
         const batch_key_t *key = &batch->keys[i];
         if ((key->type != CAKE_RDB_STRING || key->is_counter) && (!key->exists || destination->replaces))
             print_key(stderr, "possibly incomplete:", batch, i);
     }
-    allow_interruption(true);
+    job_allow_interruption(true);
     return status;
 }
 
@@ -102,6 +96,8 @@ static int finish_batch(restore_t *restore)
             print_key(stdout, exists ? "replace" : "create", batch, i);
         ++*(exists ? &restore->existing : &restore->missing);
     }
+    if (restore->progress != NULL)
+        progress_show(restore->progress, 0, restore->missing);
     batch->count = 0;
     text_clear(&batch->names);
     text_clear(&batch->values);
@@ -131,12 +127,26 @@ static int take_element(void *arg, const cake_rdb_record_t *key, bool is_counter
     return destination->ops->add(destination, is_first, element);
 }
 
-static int run_pass(restore_t *restore, bool is_writing)
+static int run_pass(restore_t *restore, contents_t *contents, bool is_writing)
 {
+    contents->visit = take_element;
+    contents->arg = restore;
     restore->is_writing = is_writing;
     restore->missing = restore->existing = 0;
-    const int status = contents_read(&restore->contents);
+    const int status = contents_read(contents);
     return status != 0 ? status : finish_batch(restore);
+}
+
+int restore_part_load(contents_t *contents, destination_t *destination, uint64_t *count)
+{
+    progress_t progress;
+    restore_t restore = {.destination = destination, .progress = &progress};
+    (void)progress_start(&progress, NULL, "restore", 0);
+    progress.unit = "keys";
+    const int status = run_pass(&restore, contents, true);
+    progress_clear(&progress);
+    *count = restore.missing;
+    return status;
 }
 
 /* ---- The plan and the writes ------------------------------------------------------------------------------------- */
@@ -182,12 +192,12 @@ static int print_plan(const restore_t *restore, const cake__backup_info_t *info)
 static int restore_keys(restore_t *restore, const cake__backup_info_t *info)
 {
     const args_t *args = restore->job.args;
-    int status = run_pass(restore, false);
+    int status = run_pass(restore, &restore->contents, false);
     if (status != 0)
         return fail(args, status, "nothing was changed");
     if ((status = print_plan(restore, info)) != 0 || args_has(args, "dry-run"))
         return status;
-    if (count_writes(restore) > 0 && (status = run_pass(restore, true)) != 0)
+    if (count_writes(restore) > 0 && (status = run_pass(restore, &restore->contents, true)) != 0)
         return fail(args, status,
                     "stopped after %llu keys; run the command again, and restore any incomplete key with --replace",
                     (unsigned long long)(count_writes(restore) - restore->destination->overtaken));
@@ -206,10 +216,7 @@ static int restore_in_child(const draft_job_t *job, cake__backup_info_t *info)
     restore_t restore = *(const restore_t *)job;
     contents_t *contents = &restore.contents;
     contents->job = &restore.job;
-    contents->visit = take_element;
-    contents->arg = &restore;
-    signal(SIGTERM, SIG_DFL);
-    allow_interruption(true);
+    job_allow_interruption(true);
     int status = contents_open(contents, info);
     status = status != 0 ? status : check_origin(&restore, info);
     if (status == 0 && contents->kind == PART_DATABASE)
@@ -221,11 +228,7 @@ static int restore_in_child(const draft_job_t *job, cake__backup_info_t *info)
         restore.destination->replaces = args_has(job->args, "replace");
         status = restore_keys(&restore, info);
     }
-    if (restore.destination != NULL) {
-        text_free(&restore.destination->batch.names);
-        text_free(&restore.destination->batch.values);
-        restore.destination->ops->close(restore.destination);
-    }
+    destination_close(restore.destination);
     contents_close(contents);
     fflush(stdout);
     return status;
@@ -270,8 +273,7 @@ static int read_slots(restore_t *restore, const char *text)
 
 static int read_flags(restore_t *restore)
 {
-    static const char *const node_flags[] = {"data-dir", "new-cluster", "memory-mib", "shards", NULL};
-    static const char *const redis_flags[] = {"redis", "redis-ca", "redis-user", "redis-password", NULL};
+    static const char *const node_flags[] = {"data-dir", "new-cluster", "memory-mib", "defer-shards", "shards", NULL};
     const args_t *args = restore->job.args;
     contents_t *contents = &restore->contents;
     uint64_t db = 0;
@@ -314,25 +316,12 @@ static int find_database(restore_t *restore, const json_t *databases)
                 contents->db);
 }
 
-static int get_json(const args_t *args, const char *route, json_t **root)
-{
-    text_t path = TEXT_INIT(0);
-    response_t response;
-    text_add(&path, route);
-    int status = client_ask(args, "GET", &path, NULL, NULL, NULL, &response);
-    if (status == 0 && (*root = json_loadb(response.body.data, response.body.len, JSON_ALLOW_NUL, NULL)) == NULL)
-        status = fail(args, EXIT_OTHER, "the node's response is not valid JSON");
-    response_free(&response);
-    text_free(&path);
-    return status;
-}
-
 static int ask_cluster(restore_t *restore)
 {
     json_t *state = NULL, *session = NULL;
-    int status = get_json(restore->job.args, "/status", &state);
+    int status = fetch_json(restore->job.args, "GET", "/status", &state);
     snprintf(restore->uuid, sizeof restore->uuid, "%s", text_of(json_object_get(state, "node"), "cluster_uuid"));
-    status = status != 0 ? status : get_json(restore->job.args, "/session", &session);
+    status = status != 0 ? status : fetch_json(restore->job.args, "GET", "/session", &session);
     status = status != 0 ? status : find_database(restore, json_object_get(session, "databases"));
     json_decref(state);
     json_decref(session);
@@ -354,7 +343,8 @@ int restore_part_run(const args_t *args)
 
 int restore_part_reject_flags(const args_t *args)
 {
-    static const char *const flags[] = {"match", "lost",     "as",         "replace",        "dry-run", "confirm",
-                                        "redis", "redis-ca", "redis-user", "redis-password", NULL};
+    static const char *const flags[] = {"match", "lost", "as", "replace", "dry-run", "confirm", NULL};
+    if (!args_has(args, "shards") && flags_reject(args, redis_flags, "without --db or --shards") != 0)
+        return EXIT_USAGE;
     return flags_reject(args, flags, "without --db, --keyspace or --registers");
 }

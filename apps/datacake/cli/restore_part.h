@@ -2,8 +2,9 @@
 #ifndef DATACAKE_APP_CLI_RESTORE_PART_H
 #define DATACAKE_APP_CLI_RESTORE_PART_H
 
-#include "client/client.h"
+#include "backup/contents.h"
 #include "migration/address.h"
+#include "migration/destination.h"
 
 /* restore_part_run reads these flags. */
 #define RESTORE_PART_FLAGS                                                                                             \
@@ -20,12 +21,15 @@
         {"dry-run", NULL, "Lists every key that the command would write, and changes nothing."},                       \
         {"confirm", NULL, "Restores a part despite another cluster's UUID, or too little room below maxmemory."},      \
         {"redis", "URL",                                                                                               \
-         "Sets the address of the Redis port for --db. Default: the Redis port of the node at --http."},               \
+         "Sets the address of the Redis port for --db and --shards. Default: the Redis port of the node at --http."},  \
         REDIS_LOGIN_FLAGS
 
-/* Both functions return the exit status. The second one rejects the flags above. */
+/* Both functions return the exit status. The second one rejects those flags above that need a part. */
 int restore_part_run(const args_t *args);
 int restore_part_reject_flags(const args_t *args);
+
+/* Writes all keys of the open contents to an empty destination, without a plan. Returns the exit status. */
+int restore_part_load(contents_t *contents, destination_t *destination, uint64_t *count);
 
 static inline bool restore_part_is_selected(const args_t *args)
 {

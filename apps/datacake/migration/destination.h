@@ -70,8 +70,21 @@ struct destination {
     uint64_t overtaken; /* Clients have created this many keys between the probe and the write, and have kept them. */
 };
 
-/* The caller closes *out unless it is NULL. */
+/* The caller passes *out to destination_close in any case. */
 int destination_open_database(const args_t *args, unsigned db, destination_t **out);
 int destination_open_keyspace(const args_t *args, const char *keyspace, bool has_registers, destination_t **out);
+
+/* Presents a load fence to a database, and empties the database as soon as all its shards have that fence. With the
+ * fence 0, the function only waits until all shards serve clients. */
+int destination_await_fence(destination_t *database, uint64_t fence);
+
+static inline void destination_close(destination_t *destination)
+{
+    if (destination == NULL)
+        return;
+    text_free(&destination->batch.names);
+    text_free(&destination->batch.values);
+    destination->ops->close(destination);
+}
 
 #endif

@@ -1,12 +1,16 @@
 /* destination_redis.c writes batches to a Redis database. A batch is encoded as an RDB file, which the loader reads. */
 #include "migration/destination.h"
 
+#include "common/clock.h"
 #include "migration/address.h"
 #include "migration/loader.h"
 
 #include <stdlib.h>
+#include <time.h>
 
-#define ATOMIC_BYTES (16u << 20)
+#define ATOMIC_BYTES  (16u << 20)
+#define FENCE_WAIT_MS 60000u
+#define FENCE_POLL_NS 50000000
 
 typedef struct {
     destination_t base;
@@ -159,6 +163,24 @@ static int write_batch(destination_t *destination)
         return report(database, CAKE_ECANCELED);
     destination->overtaken = loader->kept;
     return status;
+}
+
+int destination_await_fence(destination_t *destination, uint64_t fence)
+{
+    database_t *database = (database_t *)destination;
+    target_t *target = database->loader.target;
+    redis_link_t *link = &target->link;
+    const uint64_t deadline_ms = monotonic_ms() + FENCE_WAIT_MS;
+    database->loader.is_restoring = true;
+    if (!target_select(target, database->db) ||
+        (fence != 0 && !link_call(link, WORDS(WORD("CLIENT"), WORD("RESTORING"), NUMBER(fence)))))
+        return report(database, CAKE_ECANCELED);
+    while (!link_call(link, WORDS(WORD(fence != 0 ? "FLUSHDB" : "DBSIZE")))) {
+        if (link->reply == NULL || !reply_has_code(link->reply, "LOADING") || monotonic_ms() >= deadline_ms)
+            return report(database, CAKE_ECANCELED);
+        nanosleep(&(struct timespec){.tv_nsec = FENCE_POLL_NS}, NULL);
+    }
+    return 0;
 }
 
 static void close_database(destination_t *destination)

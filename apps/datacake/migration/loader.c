@@ -324,7 +324,8 @@ static bool pending_write(loader_t *loader, cake_slice_t group, const cake_rdb_e
     return target_send(loader->target, loader->key->db,
                        WORDS(WORD("XCLAIM"), loader->key->name, group, pending->name, WORD("0"), ID(pending->id),
                              WORD("TIME"), NUMBER(pending->delivered_ms), WORD("RETRYCOUNT"),
-                             NUMBER(pending->deliveries), WORD("FORCE"), WORD("JUSTID")),
+                             NUMBER(pending->deliveries), WORD("FORCE"),
+                             WORD(loader->is_restoring ? "RESTORING" : "JUSTID")),
                        on_claim_reply, loader->target);
 }
 

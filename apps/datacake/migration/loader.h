@@ -41,7 +41,8 @@ typedef struct loader {
      * exists, except in the mode data. */
     size_t atomic_bytes;
     bool keeps_existing;
-    uint64_t kept; /* This many keys have been left alone. */
+    uint64_t kept;     /* This many keys have been left alone. */
+    bool is_restoring; /* The target can also make the deleted entries of a large stream pending. */
 } loader_t;
 
 void loader_free(loader_t *loader);

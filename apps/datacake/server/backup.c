@@ -3,15 +3,14 @@
  *   backup --data-dir   takes a snapshot of the data directory (snapshot.h), and adds the checksums (manifest.h).
  *   backup --http       downloads the result of the same command, which the node runs (backup_staging.h).
  *   restore             verifies the checksums of a backup, and copies its files. With --new-cluster, cake_restore then
- *                       rewrites that copy.
- *   restore --shards    sends the sharded keyspaces to the running new cluster (copy.h), and needs no draft.
+ *                       rewrites that copy. With --defer-shards, the files pass through a temporary directory, where
+ *                       they lose the keys of the sharded databases.
  *   backup --verify     restores into a temporary directory, because opening a database would change its files.
  *
  * A backup to S3 is made in a temporary directory and is then uploaded. An archive is unpacked before its restore. */
 #include "server/backup.h"
 
 #include "backup/archive.h"
-#include "backup/copy.h"
 #include "backup/download.h"
 #include "backup/location.h"
 #include "backup/source.h"
@@ -38,7 +37,10 @@ static void print_contents(const args_t *args, const cake__backup_info_t *info)
     if (info->sharded_keyspaces > 0)
         printf(", %llu sharded keyspaces with %llu records", (unsigned long long)info->sharded_keyspaces,
                (unsigned long long)info->sharded_records);
-    printf("%s, checked%s\n", info->has_consistent_dbs ? ", the consistent Redis databases" : "",
+    if (info->program_groups > 0)
+        printf(", %llu groups of programs", (unsigned long long)info->program_groups);
+    printf("%s, checked%s\n",
+           info->has_consistent_dbs && !info->has_only_programs ? ", the consistent Redis databases" : "",
            *info->warnings != 0 ? ", but partial" : "");
     fflush(stdout);
     for (const char *line = info->warnings, *end; (end = strchr(line, '\n')) != NULL; line = end + 1)
@@ -53,10 +55,11 @@ static int check_memory(const draft_job_t *job, const cake__backup_info_t *info)
     const unsigned long long needed_mib = (info->shard_bytes / 10 * 13 >> 20) + 64;
     if (info->shard_bytes == 0 || job->memory_mib == 0 || needed_mib <= job->memory_mib)
         return 0;
-    return fail(job->args, EXIT_OTHER,
-                "the restored node loads all shards, and needs about %llu MiB of memory, but has only %llu MiB; "
-                "restore on a larger machine, or pass --memory-mib %llu if the node will have that much memory or swap",
-                needed_mib, (unsigned long long)job->memory_mib, needed_mib);
+    return fail(
+        job->args, EXIT_OTHER,
+        "the restored node loads all shards, and needs about %llu MiB of memory, but has only %llu MiB; "
+        "use --new-cluster --defer-shards, or pass --memory-mib %llu if the node will have that much memory or swap",
+        needed_mib, (unsigned long long)job->memory_mib, needed_mib);
 }
 
 /* A node that rejoins its cluster needs only its own shards, which are in its store. */
@@ -67,10 +70,24 @@ static int restore_backup(const draft_job_t *job, cake__backup_info_t *info)
     return status != 0 ? status : check_memory(job, info);
 }
 
+static int restore_without_shards(const draft_job_t *job, cake__backup_info_t *info)
+{
+    const draft_job_t *scratch = job->scratch;
+    cake__draft_t draft = job->draft;
+    snprintf(draft.from, sizeof draft.from, "%s", scratch->draft.to);
+    int status = source_copy(scratch, true, &CAKE__CHUNK_SINK_INIT(&scratch->draft), info);
+    status = status != 0 ? status : cake__snapshot_defer_databases(&scratch->draft, info);
+    return status != 0 ? status : cake__snapshot_copy(&draft, info);
+}
+
 static int restore_new_cluster(const draft_job_t *job, cake__backup_info_t *info)
 {
-    int status = restore_backup(job, info);
+    int status = (job->scratch != NULL ? restore_without_shards : restore_backup)(job, info);
     status = status != 0 ? status : cake__snapshot_found_cluster(&job->draft, info);
+    if (status == 0 && info->program_groups > 0 &&
+        cake__datadir_write_file(job->draft.path, CAKE__DATADIR_PROGRAMS, "") != 0)
+        return fail(job->args, EXIT_OTHER, "cannot write %s/" CAKE__DATADIR_PROGRAMS ": %s", job->draft.path,
+                    strerror(errno));
     const int err = status != 0 ? 0 : settings_file_restore(job->draft.path);
     return err == 0 ? status
                     : fail(job->args, EXIT_OTHER, "cannot restore the settings of the cluster: %s", cake_strerror(err));
@@ -90,27 +107,17 @@ static int find_place(draft_job_t *job)
     return 0;
 }
 
-static int run_restore_shards(const args_t *args)
-{
-    draft_job_t job;
-    job_init(&job, args);
-    if (args_has(args, "data-dir") || args_has(args, "new-cluster"))
-        return fail(args, EXIT_USAGE, "--shards loads a running cluster; leave out --data-dir and --new-cluster");
-    const int status = source_find(&job);
-    return status != 0 ? status : job_exit_status(restore_shards(&job));
-}
-
 int restore_node_run(const args_t *args)
 {
-    if (args_has(args, "shards"))
-        return run_restore_shards(args);
-    draft_job_t job;
+    draft_job_t job, scratch;
     job_init(&job, args);
     job.memory_mib = resources_machine_memory() >> 20;
     cake__backup_info_t info;
     const bool is_new_cluster = args_has(args, "new-cluster");
     if (!args_has(args, "data-dir"))
         return fail(args, EXIT_USAGE, "--data-dir is required, unless --db, --keyspace or --registers selects a part");
+    if (args_has(args, "defer-shards") && !is_new_cluster)
+        return fail(args, EXIT_USAGE, "--defer-shards requires --new-cluster");
     if (args_number(args, "memory-mib", 1, UINT32_MAX, &job.memory_mib) != 0)
         return EXIT_USAGE;
     int status = source_take_path(args, args_value(args, "data-dir", NULL), job.draft.to);
@@ -120,6 +127,11 @@ int restore_node_run(const args_t *args)
         return fail(args, EXIT_USAGE, "a node is running in %s; restore into a new directory", job.draft.to);
     if (status == 0)
         status = find_place(&job);
+    if (status == 0 && args_has(args, "defer-shards")) {
+        scratch = job;
+        job.scratch = &scratch;
+        status = source_create_scratch(&scratch, "restore");
+    }
     if (status == 0)
         status = job_run(&job, is_new_cluster ? restore_new_cluster : restore_backup, &info);
     if (status != 0)
@@ -127,10 +139,12 @@ int restore_node_run(const args_t *args)
     printf("restored node %u%s from %s into %s", info.node_id, is_new_cluster ? " as a new cluster" : "",
            job.draft.from, job.draft.to);
     print_contents(args, &info);
-    if (is_new_cluster && info.sharded_keyspaces > 0)
-        printf(
-            "the sharded keyspaces are not loaded yet; start all nodes, and then run: datacake restore --shards %s\n",
-            job.draft.from);
+    if (is_new_cluster && (info.sharded_keyspaces > 0 || info.deferred_dbs != 0))
+        printf("the sharded %s are not loaded yet; start all nodes, and then run: datacake restore --shards %s\n",
+               info.deferred_dbs == 0        ? "keyspaces"
+               : info.sharded_keyspaces == 0 ? "databases"
+                                             : "keyspaces and databases",
+               job.draft.from);
     return 0;
 }
 
@@ -184,24 +198,53 @@ static int download_and_judge(const draft_job_t *job, cake__backup_info_t *info)
                 (int)strcspn(info->warnings, "\n"), info->warnings);
 }
 
+typedef struct {
+    bool lacks_databases;
+    size_t count, named_count; /* These members count the omitted groups of programs. */
+    char names[CAKE__BACKUP_WARNING_MAX / 2];
+} omissions_t;
+
 static void note_omitted_group(const char *name, void *arg)
 {
-    cake__backup_info_t *info = arg;
-    const size_t len = strlen(info->warnings);
-    if (strcmp(name, CAKE_REDIS_GROUP) == 0)
-        snprintf(info->warnings + len, sizeof info->warnings - len,
-                 "the consistent Redis databases are missing, so this backup cannot restore a whole cluster; start the "
-                 "nodes that have them, and repeat the backup\n");
+    omissions_t *omitted = arg;
+    const size_t len = strlen(omitted->names);
+    if (strcmp(name, CAKE_REDIS_GROUP) == 0) {
+        omitted->lacks_databases = true;
+        return;
+    }
+    omitted->count++;
+    if (len + strlen(name) + sizeof ", \"\"" > sizeof omitted->names)
+        return;
+    snprintf(omitted->names + len, sizeof omitted->names - len, "%s\"%s\"", len > 0 ? ", " : "", name);
+    omitted->named_count++;
 }
 
-/* A node without groups learns only from the fetched registers that its cluster has consistent databases. */
+/* Only the fetched registers list all groups of the cluster. The node's own files can have the consistent databases
+ * without a snapshot. */
 static int check_omitted_groups(const cake__draft_t *draft, cake__backup_info_t *info)
 {
     cake__datadir_owner_t owner;
-    if (info->has_consistent_dbs || draft->fetched_dir == NULL || !cake__datadir_has(draft->fetched_dir, "registers"))
+    omissions_t omitted = {.count = 0};
+    char rest[48] = "";
+    if (draft->fetched_dir == NULL || !cake__datadir_has(draft->fetched_dir, "registers"))
         return 0;
-    const int err = cake__snapshot_read_owner(draft, &owner);
-    return err != 0 ? err : cake__snapshot_find_omitted_groups(draft, &owner, note_omitted_group, info);
+    int err = cake__snapshot_read_owner(draft, &owner);
+    err = err != 0 ? err : cake__snapshot_find_omitted_groups(draft, &owner, info, note_omitted_group, &omitted);
+    size_t len = strlen(info->warnings);
+    if (omitted.lacks_databases &&
+        (!info->has_consistent_dbs || cake__datadir_has(draft->fetched_dir, CAKE__DATADIR_WAL)))
+        snprintf(info->warnings + len, sizeof info->warnings - len,
+                 "the consistent Redis databases are missing, so this backup cannot restore a whole cluster; start the "
+                 "nodes that have them, and repeat the backup\n");
+    if (omitted.count > omitted.named_count)
+        snprintf(rest, sizeof rest, " and %zu more", omitted.count - omitted.named_count);
+    len = strlen(info->warnings);
+    if (omitted.count > 0)
+        snprintf(info->warnings + len, sizeof info->warnings - len,
+                 "groups of programs could not be copied: %s%s; check datacake groups, and repeat the backup\n",
+                 omitted.names, rest);
+    info->warnings[sizeof info->warnings - 2] = '\n'; /* A line without its end would be dropped. */
+    return err;
 }
 
 static int back_up_data_dir(const draft_job_t *job, cake__backup_info_t *info)
@@ -311,9 +354,9 @@ const command_t backup_command = {
     .summary = "back up a node, or verify or list backups",
     .details = "Downloads a backup of a running node into the new directory TO, which requires admin rights. With\n"
                "--data-dir, the command reads the node's files instead. The backup is compacted and checked, and\n"
-               "has SHA-256 checksums. A download from any node has the documents, all shards, the registers and\n"
-               "the consistent Redis databases. With --data-dir, the backup has the last two only if the node is a\n"
-               "voter. --data-dir does not work with sharded keyspaces or sharded databases.\n\n"
+               "has SHA-256 checksums. A download from any node has the documents, all shards, the groups of\n"
+               "programs, the registers and the consistent Redis databases. With --data-dir, the backup has the last\n"
+               "two only if the node is a voter. --data-dir does not work with sharded keyspaces or databases.\n\n"
                "If TO is s3://BUCKET/PREFIX, the backup is made in $TMPDIR, and is uploaded as a new archive below\n"
                "that prefix. The variables AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT_URL\n"
                "select the storage. For backups on a schedule, see --backup-to in datacake help serve.\n\n"

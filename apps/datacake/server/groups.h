@@ -22,6 +22,8 @@ typedef struct groups_setup {
     const char *dir;
     /* A replica that differs keeps its data here, unless dir is NULL. The string must outlive the groups. */
     const char *diverged_dir;
+    /* If this member is false, the server only hands the restored groups of programs over to those programs. */
+    bool has_databases;
 } groups_setup_t;
 
 /* Compares the modes of the databases with those of earlier starts in dir (see conversion/record.h).

@@ -227,9 +227,16 @@ static int open_registers(server_t *server)
     return 0;
 }
 
+static bool needs_groups(const server_t *server)
+{
+    return server->redis.consistent_dbs != 0 ||
+           (!is_in_memory(server) && cake__datadir_has(server->datadir.path, CAKE__DATADIR_PROGRAMS));
+}
+
 static int open_groups(server_t *server)
 {
     const groups_setup_t setup = {.args = server->args,
+                                  .has_databases = server->redis.consistent_dbs != 0,
                                   .machine_name = server->machine_name,
                                   .log = &server->log,
                                   .hook = &server->hook,
@@ -434,7 +441,7 @@ static int serve(server_t *server, const sigset_t *signals)
     if (status == 0)
         status = record_start(server->args, is_in_memory(server) ? NULL : server->datadir.path, server->store,
                               &server->modes, &server->redis, &server->log);
-    if (status == 0 && server->redis.consistent_dbs != 0)
+    if (status == 0 && needs_groups(server))
         status = open_groups(server);
     if (status == 0 && redis_is_enabled(&server->redis))
         status = redis_open(server->args, &server->redis, &server->front->redis, server->store, &server->log,

@@ -4,6 +4,7 @@
 #include <datacake/backup.h>
 
 #include "cluster/backup/backup_shards.h"
+#include "cluster/backup/for_server.h"
 #include "cluster/group_list.h"
 #include "cluster/transfer.h"
 #include "group/remote/export.h"
@@ -25,13 +26,14 @@ typedef struct {
     bool is_split;
     uint16_t leader;
     cake__export_request_t request;
-    bool is_copied;
+    bool is_done; /* The group has been copied or omitted. */
     char name[];
 } backup_group_t;
 
 typedef struct {
     cake_node_t *node;
     cake_backup_options_t options;
+    bool may_omit; /* The groups of programs are optional. */
     cake_groups_operation_t cancellation;
     cake_cluster_outcome_t outcome;
     cake__cluster_parts_t parts; /* The backup is a caller of the store and the registers, so neither can be freed. */
@@ -40,7 +42,7 @@ typedef struct {
     cake_member_t *members; /* During an inspection, a member that has reported its replicas gets the ID 0. */
     size_t member_count;
     uint16_t silent; /* This live node hosts groups, but was missing from the latest inspection. It may be 0. */
-    bool has_failed; /* The copy of the shards has failed, and has already waited for their leaders. */
+    bool has_failed; /* The parts cannot be created, or the shards have no leaders despite a wait. */
     cake_storage_t *wal;
     cake__snapshot_disk_t disk;
     char path[DIR_BYTES + 16];
@@ -119,7 +121,7 @@ static void note_replica(const cake_groups_report_t *report, void *arg)
 }
 
 /* A node that times out or is still opening its groups may have the only replicas of a group. Such a node is
- * harmless if the backup is only for the consistent databases, and their group has been found. */
+ * harmless if the backup requires only the consistent databases, and their group has been found. */
 static int inspect_groups(backup_t *backup)
 {
     const char *prefix = backup->options.group_prefix != NULL ? backup->options.group_prefix : "";
@@ -127,9 +129,9 @@ static int inspect_groups(backup_t *backup)
     if (err != 0)
         return err;
     err = cake_groups_inspect(backup->node, prefix, note_replica, backup);
-    const backup_group_t *named = cake__map_get(&backup->groups.by_name, cake__slice_str(prefix));
-    const bool has_all =
-        strcmp(prefix, CAKE__DATABASE_GROUP) == 0 && named != NULL && (named->is_seen || named->is_copied);
+    const backup_group_t *named = cake__map_get(&backup->groups.by_name, cake__slice_str(CAKE__DATABASE_GROUP));
+    const bool has_all = (backup->may_omit || strcmp(prefix, CAKE__DATABASE_GROUP) == 0) && named != NULL &&
+                         (named->is_seen || named->is_done);
     backup->silent = 0;
     for (size_t i = 0; !has_all && i < backup->member_count; i++) {
         const cake_member_t *member = &backup->members[i];
@@ -169,6 +171,7 @@ static int back_up_group(backup_t *backup, backup_group_t *group)
             "cannot back up the group \"%s\", because its leader, node %u, runs a version before 0.4.0", group->name,
             group->leader);
     int err = backup->disk.storage == NULL ? create_group_parts(backup) : 0;
+    backup->has_failed = err != 0;
     if (err != 0)
         return err;
     err = cake__group_export(backup->node, group->leader, group->request, &backup->cancellation, &backup->disk);
@@ -176,14 +179,20 @@ static int back_up_group(backup_t *backup, backup_group_t *group)
         backup->has_failed = true;
         return err;
     }
-    group->is_copied = err == 0;
+    group->is_done = err == 0;
     if (err == 0 || err == CAKE_ENOTENOUGHNODES || err == CAKE_ECONNECTION || err == CAKE_EUNAVAILABLE)
         return err == 0 ? 0 : CAKE_ENOTENOUGHNODES;
     return cake__outcome_say(&backup->outcome, err, "cannot copy a snapshot of the group \"%s\" from node %u: %s",
                              group->name, group->leader, cake_strerror(err));
 }
 
-/* Copies the remaining groups that have a leader. *leaderless receives one of the other groups, or NULL. */
+static bool is_optional(const backup_t *backup, const backup_group_t *group)
+{
+    return backup->may_omit && strcmp(group->name, CAKE__DATABASE_GROUP) != 0;
+}
+
+/* Copies the remaining groups that have a leader. *leaderless receives one of the other groups, or NULL. It is an
+ * optional group only if all of them are optional. */
 static int back_up_led_groups(backup_t *backup, const backup_group_t **leaderless)
 {
     CAKE_LIST_FOR_EACH(link, &backup->groups.entries)
@@ -199,9 +208,11 @@ static int back_up_led_groups(backup_t *backup, const backup_group_t **leaderles
     CAKE_LIST_FOR_EACH(link, &backup->groups.entries)
     {
         backup_group_t *group = CAKE_CONTAINER_OF(link, backup_group_t, link);
-        const int err = group->is_seen && !group->is_copied ? back_up_group(backup, group) : 0;
+        const int err = group->is_seen && !group->is_done ? back_up_group(backup, group) : 0;
         if (err == CAKE_ENOTENOUGHNODES && !backup->has_failed)
-            *leaderless = group;
+            *leaderless = *leaderless == NULL || is_optional(backup, *leaderless) ? group : *leaderless;
+        else if (err != 0 && err != CAKE_ECANCELED && !backup->has_failed && is_optional(backup, group))
+            group->is_done = true;
         else if (err != 0)
             return err;
     }
@@ -221,6 +232,8 @@ static int back_up_groups(backup_t *backup)
                                      "cannot back up the groups, because node %u does not report its replicas; repeat "
                                      "the backup when that node is ready or stopped",
                                      backup->silent);
+        if (err == CAKE_ETIMEDOUT && is_optional(backup, leaderless))
+            return 0;
         if (err == CAKE_ETIMEDOUT)
             return cake__outcome_say(&backup->outcome, CAKE_ENOTENOUGHNODES,
                                      "cannot back up the group \"%s\", because it has no leader", leaderless->name);
@@ -353,9 +366,10 @@ static bool take_options(cake_backup_options_t *chosen, const cake_backup_option
            (chosen->parts & ~all) == 0 && (chosen->open != NULL || chosen->parts == CAKE_BACKUP_STORE);
 }
 
-int cake_backup(cake_node_t *node, const cake_backup_options_t *options, cake_cluster_outcome_t *outcome)
+static int back_up(cake_node_t *node, const cake_backup_options_t *options, bool may_omit,
+                   cake_cluster_outcome_t *outcome)
 {
-    backup_t backup = {.node = node};
+    backup_t backup = {.node = node, .may_omit = may_omit};
     if (!cake__outcome_is_valid(outcome))
         return CAKE_EINVAL;
     int err = take_options(&backup.options, options) ? cake__node_hold(node) : CAKE_EINVAL;
@@ -364,4 +378,15 @@ int cake_backup(cake_node_t *node, const cake_backup_options_t *options, cake_cl
         cake__node_release(node);
     }
     return cake__outcome_deliver(&backup.outcome, err, outcome);
+}
+
+int cake_backup(cake_node_t *node, const cake_backup_options_t *options, cake_cluster_outcome_t *outcome)
+{
+    return back_up(node, options, false, outcome);
+}
+
+int cake__backup_available_groups(cake_node_t *node, const cake_backup_options_t *options,
+                                  cake_cluster_outcome_t *outcome)
+{
+    return back_up(node, options, true, outcome);
 }

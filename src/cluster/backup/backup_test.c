@@ -1,5 +1,6 @@
 /* These tests cover backups through a node without votes, and the restore of such a backup as a new cluster.
  * ctest: no-tsan: the simulated cluster has no threads */
+#include "cluster/backup/for_server.h"
 #include "cluster/backup/restore.h"
 #include "group/cluster_test.h"
 #include "node/identity.h"
@@ -13,6 +14,7 @@ typedef struct {
     test_disk_t registers, wal, snapshots;
     cake_cluster_outcome_t outcome;
     bool is_canceled;
+    bool may_omit;
 } test_backup_t;
 
 static int open_part(const char *path, cake_storage_t **storage, void *arg)
@@ -38,7 +40,8 @@ static int back_up(test_cluster_t *test, int id, unsigned parts, test_backup_t *
                                            .is_canceled = is_canceled,
                                            .arg = backup};
     backup->outcome.size = sizeof backup->outcome;
-    return cake_backup(test->voting.cluster.members[id].node, &options, &backup->outcome);
+    return (backup->may_omit ? cake__backup_available_groups : cake_backup)(test->voting.cluster.members[id].node,
+                                                                            &options, &backup->outcome);
 }
 
 static void discard(test_backup_t *backup)
@@ -157,6 +160,22 @@ static void the_registers_name_the_groups_that_a_backup_omits(void **state)
     discard(&backup);
     assert_int_equal(back_up(&test, 4, CAKE_BACKUP_REGISTERS | CAKE_BACKUP_GROUPS, &backup), 0);
     assert_omitted(&backup, "");
+    test_close(&test);
+    discard(&backup);
+}
+
+static void the_backup_of_a_server_omits_a_group_without_a_leader(void **state)
+{
+    test_cluster_t test = {.voting.options.is_manual = true};
+    test_backup_t backup = {0};
+    test_open(&test, 4);
+    assert_int_equal(add_to(&test, 1, "stuck"), 1);
+    crash_node(&test, 2);
+    crash_node(&test, 3);
+    wait_ms(&test, 30000);
+    assert_int_equal(back_up(&test, 4, CAKE_BACKUP_GROUPS, &backup), CAKE_ENOTENOUGHNODES);
+    backup.may_omit = true;
+    assert_int_equal(back_up(&test, 4, CAKE_BACKUP_GROUPS, &backup), 0);
     test_close(&test);
     discard(&backup);
 }
@@ -317,6 +336,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_backup_through_any_node_restores_as_a_working_cluster),
         cmocka_unit_test(the_registers_name_the_groups_that_a_backup_omits),
+        cmocka_unit_test(the_backup_of_a_server_omits_a_group_without_a_leader),
         cmocka_unit_test(a_restore_refuses_a_backup_without_the_consistent_databases),
         cmocka_unit_test(restored_registers_open_only_after_storing_their_voter),
         cmocka_unit_test(a_backup_of_a_restored_cluster_can_rejoin_it),

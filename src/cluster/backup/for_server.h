@@ -1,10 +1,15 @@
-/* for_server.h looks into the storage backends and the chunks of a backup, for the restore of a part. No node may have
- * opened the backends. The functions block, and return 0, the nonzero result of their callback, or an error. */
+/* for_server.h makes the server's backups, and looks into their storage backends and chunks. No node may have opened
+ * those backends. The functions block, and return 0, the nonzero result of their callback, or an error. */
 #ifndef CAKE_CLUSTER_BACKUP_FOR_SERVER_H
 #define CAKE_CLUSTER_BACKUP_FOR_SERVER_H
 
+#include <datacake/backup.h>
 #include <datacake/node.h>
-#include <datacake/storage.h>
+
+/* Works like cake_backup, but omits each group of a program that cannot be copied. The caller finds those groups in the
+ * registers of the backup. */
+int cake__backup_available_groups(cake_node_t *node, const cake_backup_options_t *options,
+                                  cake_cluster_outcome_t *outcome);
 
 /* Reads the UUID of the cluster. It is empty if the backup does not record one. `registers` may be NULL. */
 int cake__backup_read_uuid(cake_storage_t *store, cake_storage_t *registers, char uuid[CAKE_UUID_TEXT_MAX]);

@@ -58,3 +58,31 @@ int cake__find_omitted_groups(cake_storage_t *registers, cake_storage_t *snapsho
     cake__group_list_free(&comparison.copied);
     return err;
 }
+
+typedef struct {
+    uint64_t programs;
+    bool has_database;
+} group_count_t;
+
+static int count_snapshot(void *arg, const cake__manifest_t *manifest)
+{
+    group_count_t *count = arg;
+    char name[CAKE_GROUP_NAME_MAX + 1];
+    if (!read_name(manifest->descriptor, name) || cake__is_shard_name(name))
+        return 0;
+    if (strcmp(name, CAKE__DATABASE_GROUP) == 0)
+        count->has_database = true;
+    else
+        count->programs++;
+    return 0;
+}
+
+int cake__count_program_groups(cake_storage_t *snapshots, uint64_t *count, bool *are_alone)
+{
+    group_count_t found = {0};
+    const int err = cake__chunks_visit(&(cake__snapshot_disk_t){.storage = snapshots},
+                                       (cake__chunks_visitor_t){count_snapshot, NULL, &found});
+    *count = found.programs;
+    *are_alone = found.programs > 0 && !found.has_database;
+    return err;
+}

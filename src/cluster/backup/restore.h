@@ -15,4 +15,8 @@ int cake__restore(const cake_restore_options_t *options, uint64_t stream, cake_c
 int cake__find_omitted_groups(cake_storage_t *registers, cake_storage_t *snapshots,
                               void (*on_group)(const char *name, void *arg), void *arg);
 
+/* Counts the snapshots of a backup that belong to the groups of programs. *are_alone says whether there are such
+ * snapshots, but none of the consistent databases. Returns 0 or an error of the backend. */
+int cake__count_program_groups(cake_storage_t *snapshots, uint64_t *count, bool *are_alone);
+
 #endif

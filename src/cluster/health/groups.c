@@ -49,6 +49,11 @@ static void find_missing(const cake_groups_t *groups, const cake_group_state_t *
     }
 }
 
+static bool is_executed_kind(const char *kind)
+{
+    return strncmp(kind, CAKE__EXECUTED_KINDS, strlen(CAKE__EXECUTED_KINDS)) == 0;
+}
+
 static void check_voters(cake__assessment_t *assessment, const cake_group_state_t *state)
 {
     const cake_quorum_t quorum = cake_group_quorum(state);
@@ -85,7 +90,7 @@ static void check_voters(cake__assessment_t *assessment, const cake_group_state_
                                 quorum.up, quorum.voters, name, cake__phrase_tolerance(quorum).text,
                                 cake__phrase_revival(assessment->node, &down).text);
     } else if (quorum.voters < CAKE__REDUNDANT_VOTERS && members >= CAKE__REDUNDANT_VOTERS) {
-        const bool follows_voters = strncmp(state->kind, CAKE__EXECUTED_KINDS, strlen(CAKE__EXECUTED_KINDS)) == 0;
+        const bool follows_voters = is_executed_kind(state->kind);
         fragile.severity = CAKE_SEVERITY_ADVICE;
         cake__assessment_report(assessment, fragile,
                                 "Group %s has only %u voter%s among %u nodes, so one failure can make it unavailable.\n"
@@ -101,6 +106,16 @@ static bool is_copying(const cake__group_replica_t *replica)
 {
     const cake__raft_t *raft = &replica->raft;
     return raft->leader != 0 && cake__raft_config_select(&raft->config, raft->self) == 0;
+}
+
+/* A restored server keeps the groups of programs until the programs have joined, and must serve meanwhile. */
+static bool awaits_program(const cake_group_t *group)
+{
+    const cake_groups_t *groups = group->groups;
+    size_t executed = 0;
+    for (size_t i = 0; i < groups->options.machine_count; i++)
+        executed += is_executed_kind(groups->kinds[i].kind);
+    return executed == groups->options.machine_count && !is_executed_kind(group->kind);
 }
 
 static void check_replica(const cake_group_state_t *state, void *arg)
@@ -124,7 +139,7 @@ static void check_replica(const cake_group_state_t *state, void *arg)
     if (!is_copying(group->replica))
         check_voters(assessment, state);
     const bool blocks_port = cake__group_executor(group) != NULL && cake__replica_is_log_full(group->replica);
-    const unsigned denied = group->replica->failure != 0 || blocks_port ? CAKE__UNREADY : 0;
+    const unsigned denied = (group->replica->failure != 0 && !awaits_program(group)) || blocks_port ? CAKE__UNREADY : 0;
     if (state->err != 0)
         cake__assessment_report(
             assessment,

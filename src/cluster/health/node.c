@@ -217,6 +217,17 @@ static void check_conversions(cake__assessment_t *assessment)
     }
 }
 
+static void check_loads(cake__assessment_t *assessment)
+{
+    for (unsigned db = 0; assessment->port.loading_dbs >> db != 0; db++) {
+        if ((assessment->port.loading_dbs >> db & 1) != 0)
+            cake__assessment_report(assessment, (cake__problem_t){"database_loading", CAKE_SEVERITY_CRITICAL},
+                                    "Redis database %u rejects commands, because its restore has not finished.\n"
+                                    "Start all nodes, and run datacake restore --shards, unless it is running.",
+                                    db);
+    }
+}
+
 void cake__health_check_port(cake__assessment_t *assessment)
 {
     const cake__health_t *health = assessment->health;
@@ -231,6 +242,7 @@ void cake__health_check_port(cake__assessment_t *assessment)
                               __builtin_ctzll(facts.misconfigured_dbs));
     check_port_clock(assessment);
     check_conversions(assessment);
+    check_loads(assessment);
     if (facts.is_leaderless || (facts.lacks_home && facts.has_shards))
         report_missing_leader(assessment);
     if (facts.misses_notifications && cake__now_ns(assessment->node->env) - health->started_ns < STARTING_NS)

@@ -17,6 +17,7 @@ typedef struct cake__port_facts {
     /* The databases in the next two masks reject all commands because of datacake convert. */
     uint32_t converting_dbs; /* The conversion is running, or has been interrupted. */
     uint32_t exported_dbs;   /* The keys have moved to another mode. */
+    uint32_t loading_dbs;    /* These databases reject all commands until a restore has loaded their keys. */
     uint64_t sharded_bytes;  /* The shards other than the home group have this much data, without their replicas. */
     uint64_t memory_limit;   /* This is maxmemory. It is 0 if there is no limit, or if keys may be evicted. */
 } cake__port_facts_t;

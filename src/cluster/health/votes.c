@@ -23,12 +23,13 @@ static bool has_majority(const cake__group_replica_t *replica)
 }
 
 /* A group without a majority cannot make progress, and must not keep the node from serving the other groups. Without
- * shards, the Redis port has no other group. */
+ * shards, the Redis port has no other group. A replica without its state machine never loads its data, and has a
+ * finding of its own. */
 static bool affects_readiness(const cake__assessment_t *assessment, const cake__group_replica_t *replica)
 {
     const bool is_essential = cake__group_executor(replica->group) != NULL &&
                               !(assessment->port.has_shards && cake__has_had_first_contact(assessment));
-    return !replica->raft.config.is_deleted && (is_essential || has_majority(replica));
+    return !replica->raft.config.is_deleted && replica->machine.kind != NULL && (is_essential || has_majority(replica));
 }
 
 static bool counts_previous_disk(const cake__group_replica_t *replica)

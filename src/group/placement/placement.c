@@ -215,7 +215,14 @@ bool cake__replica_lacks_voters(const cake__group_replica_t *replica)
            add_best_node(replica->group, replica->group->id, &config, (cake__raft_set_t)~config.new_voters);
 }
 
-/* Returns the members that have lost their data, are draining or removed, or have been down for too long. */
+/* A restore gives all groups to one node, which may be unable to run some of them. */
+static bool lacks_machine(cake__group_replica_t *replica, const cake__group_peer_t *peer)
+{
+    return !cake__group_peer_has_kind(peer, replica->group->kind) && has_stayed(replica, peer, CAKE__STEADY_MS);
+}
+
+/* Returns the members that have lost their data, lack the state machine, are draining or removed, or have been down for
+ * too long. */
 static cake__raft_set_t find_leaving(cake__group_replica_t *replica, cake__raft_set_t reachable)
 {
     const cake__raft_config_t *config = &replica->raft.config;
@@ -226,8 +233,9 @@ static cake__raft_set_t find_leaving(cake__group_replica_t *replica, cake__raft_
         const uint64_t patience_ms =
             config->new_voters & bit ? replica->group->groups->options.replace_after_ms : LEARNER_MS;
         if (cake__is_departing(replica->group->groups->options.registers, cake__raft_node_of(config->members[i].id)) ||
-            (peer != NULL && peer->is_up ? !(reachable & bit) || (peer->flags & CAKE__GROUP_DRAINING)
-                                         : has_stayed(replica, peer, patience_ms)))
+            (peer != NULL && peer->is_up
+                 ? !(reachable & bit) || (peer->flags & CAKE__GROUP_DRAINING) || lacks_machine(replica, peer)
+                 : has_stayed(replica, peer, patience_ms)))
             leaving |= bit;
     }
     return leaving;

@@ -1,6 +1,7 @@
 /* client_command.c implements the CLIENT command. */
 #include <stdio.h>
 
+#include "resp/modes/consistent/leader/for_server.h"
 #include "resp/session/rights.h"
 #include "resp/session/commands.h"
 #include "resp/session/tracking.h"
@@ -95,6 +96,18 @@ static void run_catch_up(cake__resp_call_t *call)
         cake__reply_integer(&call->reply, err == 0);
     else
         cake__reply_failure(&call->reply, err, cake__sync_quorum_failure(err));
+}
+
+static void run_restoring(cake__resp_call_t *call)
+{
+    int64_t fence = 0;
+    if (call->argc > 3 ||
+        (call->argc == 3 && (!cake__resp_integer(call->argv[2], &fence) || !cake__is_load_fence((uint64_t)fence)))) {
+        (void)cake__reject(call, "ERR the argument is not the fence of a restore; use datacake restore --shards");
+        return;
+    }
+    cake__session_of(call)->conversion = fence == 0 ? 0 : CAKE__CONVERSION_BIT | (uint64_t)fence;
+    cake__reply_ok(&call->reply);
 }
 
 /* ---- Descriptions ------------------------------------------------------------------------------------------------ */
@@ -700,6 +713,9 @@ static const cake__command_t client_subcommands[] = {
      "milliseconds [WRITE|ALL]", "Delays the commands of this node's clients.",
      .categories = ACL_ADMIN | ACL_CONNECTION},
     {"reply", run_reply, 3, CMD_NO_BATCH, GROUP_CONNECTION, NO_KEYS, "(ON|OFF|SKIP)", "Turns replies on or off."},
+    {"restoring", run_restoring, -2, CMD_ADMIN | CMD_NO_BATCH, GROUP_CONNECTION, NO_KEYS,
+     "[fence]", "Lets the connection load the databases that a restore has closed with this fence.",
+     .categories = ACL_ADMIN | ACL_CONNECTION},
     {"setinfo", run_setinfo, 4, CMD_PRIVATE, GROUP_CONNECTION, NO_KEYS,
      "(LIB-NAME name|LIB-VER version)", "Records the client's library."},
     {"setname", run_setname, 3, CMD_PRIVATE, GROUP_CONNECTION, NO_KEYS, "name", "Names the connection."},

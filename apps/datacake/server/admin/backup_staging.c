@@ -1,6 +1,7 @@
 /* backup_staging.c runs and watches the child process that takes a snapshot, as backup_staging.h describes. */
 #include "server/admin/backup_staging.h"
 
+#include "cluster/backup/for_server.h"
 #include "datadir/for_server.h"
 
 #include <errno.h>
@@ -17,7 +18,6 @@
 
 #include <datacake/backup.h>
 #include <datacake/lmdb.h>
-#include <datacake/redis.h>
 #include <datacake/sqlite.h>
 
 /* A snapshot is abandoned when less space than this is free, so that the node's own writes do not find a full disk. */
@@ -100,11 +100,10 @@ int staging_fetch_part(staging_t *staging, cake_node_t *node, unsigned part, boo
     options.dir = fetch.dir;
     options.open = open_part;
     options.parts = part;
-    options.group_prefix = CAKE_REDIS_GROUP;
     options.is_canceled = is_fetch_canceled;
     options.arg = &fetch;
     staging->fetch = (cake_cluster_outcome_t)CAKE_CLUSTER_OUTCOME_INIT;
-    const int err = cake_backup(node, &options, &staging->fetch);
+    const int err = cake__backup_available_groups(node, &options, &staging->fetch);
     if (err != 0 && part == CAKE_BACKUP_REGISTERS) {
         remove_part(staging, "registers");
     } else if (err != 0) {

@@ -3,14 +3,18 @@
 #include "server/admin/load.h"
 
 #include "command.h"
+#include "resp/modes/consistent/leader/for_server.h"
 #include "server/http/consistent.h"
 
+#include <stdio.h>
 #include <stdlib.h>
 
 typedef struct load_job {
     cake_shard_progress_t progress;
     cake_copy_options_t copy; /* The names are NULL for a chunk. */
     text_t from, to;
+    uint64_t claim, finish; /* These load fences are 0 unless the request names them. */
+    uint32_t loading_dbs;
     cake_cluster_outcome_t outcome;
 } load_job_t;
 
@@ -66,11 +70,11 @@ static const char *take_name(request_t *request, const char *name, text_t *text)
     return text->data;
 }
 
-static httpd_next_t start_job(request_t *request)
+static httpd_next_t start_job(request_t *request, void *(*run)(void *arg))
 {
     if (request->refusal != 0)
         return request_error(request, CAKE_EINVAL, NULL);
-    job_start(request, run_job);
+    job_start(request, run);
     return HTTPD_GO_ON;
 }
 
@@ -93,7 +97,54 @@ httpd_next_t load_chunk(request_t *request)
         return request_error(request, CAKE_ENOMEM, NULL);
     job->progress.chunks = take_number(request, "chunk", INT64_MAX);
     job->progress.load = take_number(request, "load", INT64_MAX);
-    return start_job(request);
+    return start_job(request, run_job);
+}
+
+static int change_fence(load_job_t *job, cake_redis_t *redis, unsigned db)
+{
+    const uint64_t own = job->claim | job->finish;
+    uint64_t fence = 0;
+    const char *problem = NULL;
+    int err = cake_redis_swap_fence(redis, db, 0, 0, &fence);
+    if (err == 0 && cake__is_load_fence(fence)) {
+        job->loading_dbs |= 1u << db;
+        if (own != 0 && !cake__is_same_load(fence, own))
+            problem = "the cluster was restored from another backup; use that backup";
+        else if (own != 0)
+            err = cake_redis_swap_fence(redis, db, job->finish != 0 ? own : fence, job->claim, &fence);
+        if (own != 0 && err == 0 && problem == NULL && fence != job->claim)
+            problem = "another run of datacake restore has taken over; let that run finish";
+    }
+    snprintf(job->outcome.message, sizeof job->outcome.message, "cannot load database %u: %s", db,
+             problem != NULL ? problem : cake_strerror(err));
+    return problem != NULL ? CAKE_ECONFLICT : err;
+}
+
+static void *change_fences(void *arg)
+{
+    request_t *request = arg;
+    load_job_t *job = request->own;
+    const http_options_t *options = &request->http->options;
+    int err = 0;
+    for (unsigned db = 0; err == 0 && db < CAKE_REDIS_DBS_MAX; db++)
+        err = (options->consistent_dbs >> db & 1) != 0 ? change_fence(job, options->redis, db) : 0;
+    http_leave(request->http);
+    request_done(&(cake_result_t){.err = err, .message = job->outcome.message}, request);
+    return NULL;
+}
+
+httpd_next_t load_databases(request_t *request)
+{
+    load_job_t *job = request->own;
+    if (request->is_started)
+        return respond(request, json_pack("{s:i}", "databases", (int)job->loading_dbs));
+    if ((job = create_job(request)) == NULL)
+        return request_error(request, CAKE_ENOMEM, NULL);
+    job->claim = take_number(request, "claim", CAKE_REDIS_FENCE_MAX);
+    job->finish = take_number(request, "finish", CAKE_REDIS_FENCE_MAX);
+    if (job->claim != 0 && job->finish != 0)
+        request_refuse(request, 400, "invalid_argument", "use only one of claim and finish");
+    return start_job(request, change_fences);
 }
 
 httpd_next_t load_copy(request_t *request)
@@ -110,7 +161,7 @@ httpd_next_t load_copy(request_t *request)
     job->copy.confirm = request_query_flag(request, "confirm");
     if (request->refusal == 0 && job->copy.to != NULL)
         consistent_refuse_sharding(request, job->copy.to);
-    return start_job(request);
+    return start_job(request, run_job);
 }
 
 void load_end(request_t *request)

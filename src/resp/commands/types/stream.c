@@ -967,6 +967,7 @@ typedef struct {
     int64_t deliveries;        /* Claimed entries get this delivery count, unless it is negative. */
     cake__stream_id_t last_id; /* The group moves forward to this ID. */
     bool is_forced;
+    bool keeps_deleted; /* A restore also claims entries that the stream no longer has. Redis lacks this option. */
     bool wants_only_ids;
 } stream_claim_t;
 
@@ -979,7 +980,7 @@ static stream_claim_result_t claim_entry(stream_claim_t *claim, cake__stream_pen
     const cake__stream_t *stream = &claim->stream;
     const bool is_pending = pending.consumer_number != 0;
     cake_slice_t fields;
-    if (!cake__stream_entry_find(stream, pending.id, &fields)) {
+    if (!cake__stream_entry_find(stream, pending.id, &fields) && !claim->keeps_deleted) {
         if (is_pending)
             cake__stream_pending_remove(stream, claim->group.number, &pending);
         return CLAIM_DELETED;
@@ -1011,7 +1012,9 @@ static bool parse_claim_option(cake__resp_call_t *call, size_t *at, stream_claim
     const uint64_t now_ms = cake__stream_now_ms(call);
     const bool has_value = *at + 1 < call->argc, is_idle = cake__arg_is(option, "idle");
     int64_t ms;
-    if (cake__arg_is(option, "force")) {
+    if (cake__arg_is(option, "restoring")) {
+        claim->is_forced = claim->wants_only_ids = claim->keeps_deleted = true;
+    } else if (cake__arg_is(option, "force")) {
         claim->is_forced = true;
     } else if (cake__arg_is(option, "justid")) {
         claim->wants_only_ids = true;

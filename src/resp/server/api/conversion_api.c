@@ -1,4 +1,5 @@
 /* conversion_api.c has the fences and holds of datacake/redis.h. The leader's side is in consistent/leader/fence.c. */
+#include "resp/modes/consistent/leader/for_server.h"
 #include "resp/server/server.h"
 #include "store/frontend.h"
 
@@ -54,7 +55,7 @@ int cake_redis_swap_fence(cake_redis_t *redis, unsigned db, uint64_t expected, u
         !server->context.dbs[db].capabilities.has_dataset || (expected | desired) > CAKE_REDIS_FENCE_MAX)
         return CAKE_EINVAL;
     cake_env_t *env = server->store->env;
-    if (desired != 0 && cake__consistent_is_sharded(&server->consistent, db))
+    if (desired != 0 && !cake__is_same_load(expected, desired) && cake__consistent_is_sharded(&server->consistent, db))
         return CAKE_ECONFLICT;
     fence_call_t call = {.server = server, .env = env, .db = db, .expected = expected, .desired = desired};
     call.post = (cake_post_t){.fn = on_fence_posted, .arg = &call};

@@ -6,7 +6,7 @@
 
 #include "cluster/outcome.h"
 #include "group/remote/export.h"
-#include "resp/modes/consistent/leader/shard_state.h"
+#include "resp/modes/consistent/leader/runner.h"
 #include "types/dataset/snapshot.h"
 
 typedef struct {
@@ -20,6 +20,7 @@ typedef struct {
     size_t count, capacity;
     cake__bucket_maps_t maps;
     uint64_t data_bytes;
+    uint32_t loading_dbs;
     cake_cluster_outcome_t outcome;
 } backup_check_t;
 
@@ -52,6 +53,7 @@ static int read_block(backup_check_t *check, cake_slice_t block)
     int err = cake__dataset_apply(dataset, block);
     if (err == 0) {
         check->data_bytes += cake__dataset_bytes(dataset);
+        check->loading_dbs |= cake__fences_find_loading(dataset);
         err = cake__bucket_maps_merge(&check->maps, cake__record_value(dataset, cake__slice_str(CAKE__MAPS_RECORD)));
     }
     cake__dataset_free(dataset);
@@ -105,6 +107,9 @@ static int check_owners(backup_check_t *check)
 {
     if (!has_shard(check, CAKE__HOME))
         return cake__outcome_say(&check->outcome, CAKE_ENOTFOUND, "the backup lacks shard 0, which is the home group");
+    if (check->loading_dbs != 0)
+        return cake__outcome_say(&check->outcome, CAKE_ENOTFOUND, "database %d " CAKE__NOT_LOADED,
+                                 __builtin_ctz(check->loading_dbs));
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
         for (unsigned bucket = 0; bucket < CAKE__BUCKETS; bucket++) {
             const uint16_t owner = cake__bucket_owner(&check->maps, db, bucket);

@@ -2,6 +2,7 @@
 #include "resp/commands/dump.h"
 #include "resp/modes/consistent/formats/request.h"
 #include "storage/storage.h"
+#include "resp/modes/consistent/leader/for_server.h"
 #include "resp/modes/consistent/leader/runner.h"
 
 #include <inttypes.h>
@@ -230,7 +231,8 @@ bool cake__request_run(cake__runner_t *runner, const cake__item_t *item, cake__b
     runner->command_count++;
     if (runner->fences[item->db] != 0) {
         txn->err = CAKE_EUNAVAILABLE;
-        txn->problem = "the database " CAKE__FENCED_PROBLEM;
+        txn->problem = cake__is_load_fence(runner->fences[item->db]) ? "the database " CAKE__NOT_LOADED
+                                                                     : "the database " CAKE__FENCED_PROBLEM;
     } else if (runner->context.dbs[item->db].exists) {
         run_body(&run, item->body);
     } else {

@@ -8,7 +8,7 @@
  *   shard_state.h      buckets, locks and moves           machine.c        the state machine
  *   expiry.c           expiry and eviction                history.c        the versions after a rescue
  *   settings.c         the shared settings                import_clock.c   the clock during a migration
- *   subscribers.c      the subscribers of all nodes       fence.c          the fences of a conversion
+ *   subscribers.c      the subscribers of all nodes       fence.c          the fences of databases
  *   tracing.c          reporting nested commands          bgsave.c         requests for snapshots
  *   running_script.h   killing a script                   backup_check.c   whether a backup has all buckets */
 #ifndef CAKE_RESP_MODES_CONSISTENT_LEADER_RUNNER_H
@@ -147,11 +147,17 @@ void cake__runner_store_settings(cake__runner_t *runner, cake_slice_t body);
 cake__db_settings_t cake__dataset_settings(const uint64_t settings[CAKE__SETTINGS]);
 void cake__dataset_put_memory(uint64_t limit, uint64_t bytes, uint64_t peak_bytes, cake__buf_t *text);
 
+#define CAKE__FENCES_RECORD "fences"
+#define CAKE__FENCES_BYTES  (sizeof(uint64_t) * CAKE_REDIS_DBS_MAX)
+#define CAKE__NOT_LOADED    "is not loaded yet; let datacake restore --shards finish, or run it again"
+
 /* fence.c */
 /* Finds the databases among `dbs` that are being converted, and those whose keys have moved to another mode. The
  * dataset may be NULL. */
 void cake__fences_classify(const cake__dataset_t *dataset, uint32_t dbs, uint32_t *converting_dbs,
                            uint32_t *exported_dbs);
+/* Returns the mask of the databases that have a load fence (for_server.h). The dataset may be NULL. */
+uint32_t cake__fences_find_loading(const cake__dataset_t *dataset);
 /* Copies the fences of the dataset into the runner and its context. */
 void cake__fences_load(cake__runner_t *runner);
 /* Runs a CAKE__ITEM_FENCE within the current unit. */

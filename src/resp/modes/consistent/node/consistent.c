@@ -123,8 +123,10 @@ static void tick_shard(cake__shard_t *shard)
 static void review_fences(cake__consistent_t *consistent)
 {
     const cake__dataset_t *dataset = cake__executor_state(&consistent->home.executor);
-    if (dataset != NULL || cake__executor_quorum(&consistent->home.executor) == 0)
-        cake__fences_classify(dataset, consistent->dbs, &consistent->converting_dbs, &consistent->exported_dbs);
+    if (dataset == NULL && cake__executor_quorum(&consistent->home.executor) != 0)
+        return;
+    cake__fences_classify(dataset, consistent->dbs, &consistent->converting_dbs, &consistent->exported_dbs);
+    consistent->loading_dbs = cake__fences_find_loading(dataset);
 }
 
 static void on_tick(void *arg)

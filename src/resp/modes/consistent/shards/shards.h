@@ -217,6 +217,7 @@ typedef struct cake__consistent {
     /* The local replica of the home group has these fences. cake__port_facts_t explains the masks. */
     uint32_t converting_dbs;
     uint32_t exported_dbs;
+    uint32_t loading_dbs;
 } cake__consistent_t;
 
 #define CAKE__SHARDS_FOR_EACH(shard, sharding)                                                                         \

@@ -55,6 +55,7 @@ void cake__units_describe(const cake__consistent_t *consistent, cake__port_facts
     facts->misses_notifications = !facts->is_leaderless;
     facts->converting_dbs = consistent->converting_dbs;
     facts->exported_dbs = consistent->exported_dbs;
+    facts->loading_dbs = consistent->loading_dbs;
     if (consistent->status.settings[CAKE__SETTING_POLICY] == 0)
         facts->memory_limit = consistent->status.settings[CAKE__SETTING_MAX_MEMORY];
     CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
