@@ -68,7 +68,7 @@ def read_restored(backup, *kinds):
         cluster.id = kinds[0].node.cluster.id
         node = Node(cluster, 1, *FLAGS)
         cluster.nodes.append(node)
-        succeed(run("restore", "--new-cluster", "--data-dir", node.dir / "data", backup))
+        succeed(run("restore", "--new-cluster", "--defer-shards", "--data-dir", node.dir / "data", backup))
         node.start()
         if node.ask("GET", "/cluster/shards").json()["store"]["keyspaces"]:
             succeed(node.run("restore", "--shards", backup))
@@ -106,8 +106,6 @@ def back_up_hosts(node):
 
 
 def can_restore_keys(kind, _):
-    if kind.part is None:
-        return False
     backup = back_up(kind.node)
     kind.delete("key:1")
     kind.delete("key:2")

@@ -456,8 +456,8 @@ int loader_read(loader_t *loader, cake_rdb_reader_t *reader, const cake_rdb_reco
         return err;
     if (dump.len > 0)
         return as_error(whole_key_write(loader, key, dump, true));
-    return limit != 0 && loader->atomic_bytes != 0 ? staged_read(loader, reader, key)
-                                                   : elements_read(loader, reader, key);
+    const bool is_staged = limit != 0 && loader->atomic_bytes != 0 && !loader->is_restoring;
+    return is_staged ? staged_read(loader, reader, key) : elements_read(loader, reader, key);
 }
 
 bool loader_restore(loader_t *loader, const cake_rdb_record_t *key, cake_slice_t dump)

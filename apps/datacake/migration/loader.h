@@ -42,7 +42,7 @@ typedef struct loader {
     size_t atomic_bytes;
     bool keeps_existing;
     uint64_t kept;     /* This many keys have been left alone. */
-    bool is_restoring; /* The target can also make the deleted entries of a large stream pending. */
+    bool is_restoring; /* No client sees the target, which can make deleted entries of a stream pending. */
 } loader_t;
 
 void loader_free(loader_t *loader);
