@@ -384,7 +384,7 @@ static int elements_read(loader_t *loader, cake_rdb_reader_t *reader, const cake
     return err != 0 ? err : as_error(key_end(loader));
 }
 
-/* The hash tag puts the name into the slot of the key. A repeated run chooses the same name, and so deletes a remnant. */
+/* The hash tag puts the name into the slot of the key. A repeated run chooses the same name, and deletes a remnant. */
 static void name_staged_key(text_t *staged, cake_slice_t name)
 {
     const unsigned slot = cake_redis_slot(name);
