@@ -559,6 +559,16 @@ static void announce_kinds(test_cluster_t *test, const char *kinds, size_t len)
     wait_ms(test, 3000);
 }
 
+/* A group replaces a member without its state machine, unless that member has only just started. */
+static void hide_kinds(test_cluster_t *test)
+{
+    for (int id = 1; id <= 3; id++) {
+        for (uint16_t peer = 1; peer <= 3; peer++)
+            cake__group_peer_find(test->nodes[id].groups, peer)->changed_ns = cake__now_ns(test->nodes[id].groups->env);
+    }
+    announce_kinds(test, "", 1);
+}
+
 /* Frees the name, as a rescue of the registers did in 0.3.0, and lets nodes 4 to 6 create a second group. */
 static void split_group(test_cluster_t *test)
 {
@@ -566,7 +576,7 @@ static void split_group(test_cluster_t *test)
     open_with_data(test, 6);
     for (int id = 4; id <= 6; id++)
         open_groups(test, id);
-    announce_kinds(test, "", 1);
+    hide_kinds(test);
     cake__group_descriptor_encode(&(cake__group_descriptor_t){.incarnation = 0}, &tombstone);
     assert_int_equal(cake_register_put(test->voting.nodes[4].registers, CAKE__GROUPS, cake_key_str("g"), tombstone.data,
                                        tombstone.len, NULL),

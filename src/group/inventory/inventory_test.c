@@ -548,6 +548,16 @@ static void announce_kinds(test_cluster_t *test, const char *kinds, size_t len)
     wait_ms(test, 3000);
 }
 
+/* A group replaces a member without its state machine, unless that member has only just started. */
+static void hide_kinds(test_cluster_t *test)
+{
+    for (int id = 1; id <= 3; id++) {
+        for (uint16_t peer = 1; peer <= 3; peer++)
+            cake__group_peer_find(test->nodes[id].groups, peer)->changed_ns = cake__now_ns(test->nodes[id].groups->env);
+    }
+    announce_kinds(test, "", 1);
+}
+
 /* Frees the name without an inventory, as a rescue of the registers did in 0.3.0, and lets node 4 create a group. With
  * four nodes, some nodes hold both groups. With six nodes, nodes 4 to 6 hold the second group. With the incarnation 1,
  * the register looks as if a second group had been created and deleted before. The restart stands for the upgrade. */
@@ -556,7 +566,7 @@ static split_ids_t split_group(test_cluster_t *test, int count, uint64_t incarna
     open_with_one_acceptor(test, count);
     split_ids_t ids = {.first = replica_on(test, 1).id};
     if (count == 6)
-        announce_kinds(test, "", 1);
+        hide_kinds(test);
     write_tombstone(test, 4, incarnation);
     assert_int_equal(add(test, 4), 1);
     ids.second = group_on(test, 4, "g")->id;
