@@ -28,7 +28,7 @@ def test_a_removed_node_returns_only_with_the_current_password(cluster: Cluster)
             node.on_port("--requirepass-file", files["oldest"], *(() if node is first else ("--join", first.port)))
         assert all(node.run("wait", "--safe-to-stop", *admin("oldest")).status == 0 for node in nodes)
         rotate(first, "oldest", "old")  # The absent node then has a stored password, which overrides its flags.
-        absent_id = re.search(r"node (\d+) is ready", absent.log())[1]
+        absent_id = re.findall(r"node (\d+) serves http", absent.log())[-1]
         absent.stop()
         wait_for("the removal", lambda: first.run("forget", absent_id, "--confirm", *admin("old")).status == 0)
         rotate(second, "old", "new")
