@@ -44,6 +44,11 @@ def test_a_large_collection_is_restored_whole_or_not_at_all(cluster: Cluster) ->
         assert client("KEYS", "*") == [b"jobs"] and client("LLEN", "jobs") == 8
         assert client("PEXPIRETIME", "jobs") == FUTURE_MS and client("DEL", "jobs") == 1
 
+    succeed(node.run("config", "set", "maxmemory-policy", "allkeys-lru"))
+    succeed(node.run("config", "set", "maxmemory", "3mb"))
+    failure = node.run(*restore, "--confirm")
+    assert failure.status == 5 and "evicted" in failure.err and client("KEYS", "*") == [], failure.err
+
 
 def test_a_collection_with_too_large_a_value_is_not_cleared(cluster: Cluster) -> None:
     node, backup = start(cluster), cluster.dir / "backup"

@@ -357,6 +357,8 @@ static bool element_write(loader_t *loader, const cake_rdb_element_t *element)
 static int on_element(void *arg, const cake_rdb_element_t *element)
 {
     loader_t *loader = arg;
+    loader->length += element->kind == CAKE_RDB_ITEM || element->kind == CAKE_RDB_ENTRY;
+    loader->expiring_fields += element->kind == CAKE_RDB_ITEM && element->expires_ms != 0;
     return as_error(element_check(loader->target, loader->key, element) && element_write(loader, element));
 }
 
@@ -364,6 +366,7 @@ static bool key_begin(loader_t *loader, const cake_rdb_record_t *key)
 {
     loader->key = key;
     loader->has_entries = false;
+    loader->length = loader->expiring_fields = 0;
     return key_check(loader->target, key) &&
            (key->type == CAKE_RDB_STRING || target_write(loader->target, key->db, WORDS(WORD("DEL"), key->name)));
 }
@@ -406,6 +409,21 @@ static bool on_renamed(void *arg, target_reply_t *answered)
     return has_expired || target_require_success(loader->target, answered);
 }
 
+/* Later elements create the temporary key again after an eviction, and another restore may use the same name. */
+static bool on_staged_length(void *arg, target_reply_t *answered)
+{
+    const loader_t *loader = arg;
+    const uint64_t length = (uint64_t)answered->reply->integer;
+    if (!target_require_success(loader->target, answered))
+        return false;
+    return (length <= loader->length && length + loader->expiring_fields >= loader->length) ||
+           (length == 0 && loader->key->expires_ms != 0) ||
+           problem_set(loader->target->problem, PROBLEM_FATAL,
+                       "the temporary key %s has %llu of its %llu elements, because it was evicted or changed; raise "
+                       "maxmemory, and run one restore at a time",
+                       QUOTED(loader->key->name), (unsigned long long)length, (unsigned long long)loader->length);
+}
+
 /* The key keeps its old value unless all elements have been written. */
 static int staged_read(loader_t *loader, cake_rdb_reader_t *reader, const cake_rdb_record_t *key)
 {
@@ -417,7 +435,9 @@ static int staged_read(loader_t *loader, cake_rdb_reader_t *reader, const cake_r
     staged.name = (cake_slice_t){loader->staged.data, loader->staged.len};
     int err = elements_read(loader, reader, &staged);
     if (err == 0)
-        err = as_error(target_drain(target) &&
+        err = as_error(target_send(target, key->db, WORDS(WORD(redis_types[key->type].length_command), staged.name),
+                                   on_staged_length, loader) &&
+                       target_drain(target) &&
                        target_send(target, key->db,
                                    WORDS(WORD(loader->keeps_existing ? "RENAMENX" : "RENAME"), staged.name, key->name),
                                    on_renamed, loader) &&

@@ -33,7 +33,9 @@ typedef struct loader {
     argument_list_t strings;      /* These are the arguments of MSET for the small keys. */
     text_t group;                 /* This is the name of the current consumer group. */
     bool has_entries;             /* The current stream has received an entry. */
-    text_t staged;                /* A temporary key with this name may exist, unless the text is empty. */
+    uint64_t length;              /* The key has had this many elements so far. */
+    uint64_t expiring_fields;     /* So many of them have their own TTL. */
+    text_t staged;                /* A large collection is being written under this temporary name. */
     unsigned staged_db;
     data_size_t *size; /* loader_check adds the elements to this size. */
     /* The caller may set the next two members. A consistent database then receives a value up to this size with one
@@ -42,7 +44,7 @@ typedef struct loader {
     size_t atomic_bytes;
     bool keeps_existing;
     uint64_t kept;     /* This many keys have been left alone. */
-    bool is_restoring; /* No client sees the target, which can make deleted entries of a stream pending. */
+    bool is_restoring; /* No client sees the target yet, so no key needs a temporary name. */
 } loader_t;
 
 void loader_free(loader_t *loader);
