@@ -25,16 +25,6 @@
 
 /* ---- Waiting for the shards -------------------------------------------------------------------------------------- */
 
-static bool is_planned(const json_t *shard, long long node_id)
-{
-    const json_t *replicas = json_object_get(shard, "replicas");
-    for (size_t i = 0; i < json_array_size(replicas); i++) {
-        if (json_integer_value(json_array_get(replicas, i)) == node_id)
-            return true;
-    }
-    return false;
-}
-
 /* The name of a shard's group ends with the number of the shard. */
 static bool has_arrived(const json_t *shard, const json_t *groups)
 {
@@ -45,7 +35,7 @@ static bool has_arrived(const json_t *shard, const json_t *groups)
             continue;
         bool are_planned = json_array_size(members) > 0;
         for (size_t k = 0; k < json_array_size(members); k++)
-            are_planned &= is_planned(shard, number_of(json_array_get(members, k), "id"));
+            are_planned &= lists_number(shard, "replicas", number_of(json_array_get(members, k), "id"));
         return are_planned;
     }
     return false;

@@ -184,16 +184,6 @@ static void print_shard(const json_t *shard)
     print_activity(shard);
 }
 
-static bool has_replica(const json_t *shard, long long node_id)
-{
-    const json_t *replicas = json_object_get(shard, "replicas");
-    for (size_t i = 0; i < json_array_size(replicas); i++) {
-        if (json_integer_value(json_array_get(replicas, i)) == node_id)
-            return true;
-    }
-    return false;
-}
-
 /* Returns the lowest node ID above `after` that has a replica, or 0. */
 static long long next_node(const json_t *shards, long long after)
 {
@@ -216,8 +206,8 @@ static void print_nodes(const json_t *shards)
         for (size_t i = 0; i < json_array_size(shards); i++) {
             const json_t *shard = json_array_get(shards, i);
             leads += number_of(shard, "leader") == id;
-            replicas += has_replica(shard, id);
-            bytes += has_replica(shard, id) ? number_of(shard, "bytes") : 0;
+            replicas += lists_number(shard, "replicas", id);
+            bytes += lists_number(shard, "replicas", id) ? number_of(shard, "bytes") : 0;
         }
         printf("%5lld %7lld  %8lld %11s\n", id, leads, replicas, phrase_bytes(bytes).text);
     }

@@ -21,4 +21,15 @@ static inline bool is_so(const json_t *object, const char *name)
     return json_is_true(json_object_get(object, name));
 }
 
+/* Returns whether the member is an array that contains the number. */
+static inline bool lists_number(const json_t *object, const char *name, long long number)
+{
+    const json_t *list = json_object_get(object, name);
+    for (size_t i = 0; i < json_array_size(list); i++) {
+        if (json_integer_value(json_array_get(list, i)) == number)
+            return true;
+    }
+    return false;
+}
+
 #endif
