@@ -1,5 +1,7 @@
 /* health.c runs an assessment, and provides the verdicts and the phrases that the checks share. */
 #include "cluster/health/health.h"
+
+#include "cluster/health/for_server.h"
 #include "cluster/shard_port.h"
 #include "group/group.h"
 #include "node/identity.h"
@@ -244,6 +246,20 @@ int cake__health_attach_port(cake_node_t *node, cake__port_facts_fn fn, void *po
         health->port = port;
     }
     return err;
+}
+
+static int stay_ready(void *node)
+{
+    cake__health_t *health;
+    const int err = find_health(node, &health);
+    if (err == 0)
+        health->has_group_votes = health->stays_ready = true;
+    return err;
+}
+
+int cake__cluster_stay_ready(cake_node_t *node)
+{
+    return cake__node_call(node, stay_ready, node);
 }
 
 cake__port_facts_t cake__health_port_facts(cake_node_t *node)

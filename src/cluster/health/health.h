@@ -54,6 +54,7 @@ typedef struct cake__health {
     bool has_documents;
     bool has_register_votes;
     bool has_group_votes;
+    bool stays_ready; /* See cake__cluster_stay_ready. */
     cake__expectations_t expectations;
     cake__map_t targets; /* Group ID -> the replica has caught up once it has applied this index. */
 } cake__health_t;

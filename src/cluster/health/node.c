@@ -205,15 +205,15 @@ static void check_conversions(cake__assessment_t *assessment)
         if ((assessment->port.converting_dbs >> db & 1) != 0)
             cake__assessment_report(assessment, (cake__problem_t){"conversion_unfinished", CAKE_SEVERITY_CRITICAL},
                                     "Redis database %u rejects commands, because its change of mode has not finished.\n"
-                                    "If datacake convert is no longer running, run the same command again.",
+                                    "If datacake config or convert is no longer running, run the same command again.",
                                     db);
         if ((assessment->port.exported_dbs >> db & 1) != 0)
             cake__assessment_report(
                 assessment, (cake__problem_t){"conversion_awaits_restart", CAKE_SEVERITY_CRITICAL},
                 "Redis database %u rejects commands, because its keys have moved to another mode.\n"
-                "Restart each node in that mode. To make the database consistent again instead, run: "
-                "datacake convert %u --from MODE",
-                db, db);
+                "Set that mode with datacake config set db.%u MODE, or restart each node in it. To make the database "
+                "consistent again instead, run: datacake convert %u --from MODE",
+                db, db, db);
     }
 }
 

@@ -181,7 +181,7 @@ void cake__health_check_group_votes(cake__assessment_t *assessment)
     const cake_groups_t *groups = assessment->parts.groups;
     cake__health_t *health = assessment->health;
     if (groups == NULL) {
-        health->has_group_votes = false;
+        health->has_group_votes = health->stays_ready;
         end_catching_up(health);
         return;
     }

@@ -38,7 +38,7 @@ bool cake__require_atomic(cake__resp_call_t *call)
     return call->db.allows_atomic ||
            cake__reject(call, "ERR this operation must be atomic, but in database mode data two nodes could run it "
                               "concurrently and both succeed. Use mode consistent, which behaves like one Redis "
-                              "server: restart with --redis-db N=consistent, then run datacake convert N --from data");
+                              "server: run datacake config set db.N consistent; see: datacake help convert");
 }
 
 bool cake__require_dataset(cake__resp_call_t *call)

@@ -95,6 +95,8 @@ static int batch_start(cake__batch_t *batch)
 {
     cake_env_t *env = batch->server->store->env;
     const cake_user_t *user = NULL;
+    if (!batch->server->context.dbs[batch->db].exists) /* The database has just been removed. */
+        return CAKE_ENOTFOUND;
     const int err = batch->server->ended != NULL ? CAKE_ECLOSED : batch_find_user(batch, &user);
     if (err != 0)
         return err;
@@ -184,7 +186,7 @@ int cake_redis_run_async(cake_redis_t *redis, const cake_redis_batch_t *given, c
     if (redis == NULL || given == NULL || fn == NULL || cake__options_copy(&from, sizeof from, given) != 0 ||
         (from.commands == NULL && from.count > 0) || (from.user != NULL && strlen(from.user) > CAKE_USER_NAME_MAX))
         return CAKE_EINVAL;
-    if (from.db >= CAKE_REDIS_DBS_MAX || !server->context.dbs[from.db].exists)
+    if (!cake__is_db_in(&server->databases.served, from.db))
         return CAKE_ENOTFOUND;
     cake__batch_t *batch = cake__malloc(server->alloc, sizeof *batch);
     if (batch == NULL)

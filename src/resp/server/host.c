@@ -44,6 +44,7 @@ static void on_step(cake__resp_context_t *context, cake__step_point_t point)
         while (!cake__list_is_empty(&context->gone))
             cake__client_free(CAKE_CONTAINER_OF(context->gone.next, cake__resp_client_t, session.queue_link));
         cake__users_renew(server);
+        cake__databases_continue(server);
         cake__proxies_admit(server);
         break;
     case CAKE__STEP_DELIVERS:
@@ -60,7 +61,7 @@ static void on_step(cake__resp_context_t *context, cake__step_point_t point)
 static bool has_work(const cake__resp_context_t *context)
 {
     return cake__users_have_changed(cake__server_of(context)) || context->consistent->has_notices ||
-           cake__server_of(context)->has_new_proxies;
+           cake__server_of(context)->has_new_proxies || cake__databases_need_step(cake__server_of(context));
 }
 
 static void check_closed(cake__resp_context_t *context)

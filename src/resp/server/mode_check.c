@@ -20,6 +20,7 @@
 #define ALL_KEYS_STRONG UINT64_MAX /* This value stands in for the hash of the prefixes in a strong database. */
 #define DISPUTE_TEXT    128u
 #define RETRY_MS        100u
+#define SETTLE_MS       15000u
 
 typedef struct {
     uint16_t node_id;
@@ -106,6 +107,7 @@ static bool is_redundant(const cake__buf_t *prefixes, cake_slice_t prefix)
 static int hash_prefixes(const cake__buf_t *prefixes, uint64_t *hash)
 {
     uint8_t digest[CAKE__ACL_DIGEST_LEN];
+    *hash = 0;
     for (cake__reader_t reader = cake__reader(prefixes->data, prefixes->len); cake__reader_left(&reader) > 0;) {
         const cake_slice_t prefix = cake__get_string(&reader, SIZE_MAX);
         if (cake__acl_digest(prefix, digest) != 0)
@@ -215,39 +217,51 @@ static void record_verdict(cake__resp_server_t *server, unsigned db, const mode_
                   dispute, is_overruled ? "this" : "that");
 }
 
-/* The strong keys matter only on the side that has won the dispute about the mode. */
-static void judge_db(cake__resp_server_t *server, const node_modes_t *nodes, size_t count, unsigned db)
+/* The strong keys matter only on the side that has won the dispute about the mode. Returns false, and records nothing,
+ * while the database settles. */
+static bool judge_db(cake__resp_server_t *server, const node_modes_t *nodes, size_t count, unsigned db)
 {
     const bool is_consistent = server->context.dbs[db].capabilities.has_dataset;
     const mode_side_t ours = find_mode_side(nodes, count, db, is_consistent);
     const mode_side_t theirs = find_mode_side(nodes, count, db, !is_consistent);
     const mode_side_t rival = find_strong_rival(nodes, count, db);
+    if ((server->modes.settling_dbs >> db & 1) != 0 && theirs.node_count + rival.node_count > 0 &&
+        cake__now_ns(server->store->env) < server->modes.settled_ns)
+        return false;
     if (side_wins(&theirs, &ours) || rival.node_count == 0) {
         atomic_fetch_and(&server->modes.strong_disputes, ~(1u << db));
         record_verdict(server, db, &ours, &theirs);
-        return;
+        return true;
     }
     const mode_side_t allies = find_strong_side(nodes, count, db, strong_keys_of(nodes, db));
     atomic_fetch_or(&server->modes.strong_disputes, 1u << db);
     record_verdict(server, db, &allies, &rival);
+    return true;
 }
 
 static void judge_nodes(cake__resp_server_t *server, const node_modes_t *nodes, size_t count)
 {
     cake__sharding_t *sharding = &server->consistent.sharding;
     sharding->asked_dbs = sharding->agreed_dbs = 0;
+    uint32_t unsettled_dbs = 0;
     bool lacks_db = false; /* A leader can run commands only on its own consistent databases. */
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
         const mode_side_t consistent = find_mode_side(nodes, count, db, true);
         const mode_side_t others = find_mode_side(nodes, count, db, false);
-        if (server->context.dbs[db].exists)
-            judge_db(server, nodes, count, db);
+        if (!server->context.dbs[db].exists)
+            record_verdict(server, db, &(mode_side_t){0}, &(mode_side_t){0});
+        else if (!judge_db(server, nodes, count, db))
+            unsettled_dbs |= 1u << db;
         lacks_db |= !server->context.dbs[db].capabilities.has_dataset && side_wins(&consistent, &others);
         sharding->asked_dbs |= (uint32_t)(consistent.sharded_count > 0) << db;
         sharding->agreed_dbs |=
             (uint32_t)(consistent.sharded_count == consistent.node_count) << db & sharding->asked_dbs;
     }
     cake__executor_avoid_leading(&server->consistent.home.executor, lacks_db);
+    atomic_fetch_and(&server->databases.changing, ~server->modes.settling_dbs | unsettled_dbs);
+    server->modes.settling_dbs = unsettled_dbs;
+    if (unsettled_dbs != 0)
+        cake__timer_arm_ms(server->store->env, &server->modes.retry, RETRY_MS);
 }
 
 static void compare_modes(void *arg)
@@ -338,6 +352,18 @@ int cake__mode_check_start(cake__resp_server_t *server)
     return cake_node_watch(server->store->node, on_membership, server, &server->modes.watch);
 }
 
+int cake__mode_check_renew(cake__resp_server_t *server, uint32_t dbs)
+{
+    const int err = hash_prefixes(&server->strong.prefixes, &server->modes.prefixes_hash);
+    if (err != 0)
+        return err;
+    server->modes.settling_dbs |= dbs;
+    server->modes.settled_ns = cake__deadline_ns(server->store->env, SETTLE_MS);
+    server->modes.is_published = false;
+    compare_modes(server);
+    return 0;
+}
+
 void cake__mode_check_stop(cake__resp_server_t *server)
 {
     cake_watch_stop(server->modes.watch);
@@ -355,27 +381,33 @@ uint32_t cake__overruled_dbs(const cake__resp_server_t *server)
     return dbs;
 }
 
-static CAKE__NOINLINE void refuse_overruled(const cake__resp_server_t *server, const cake__reply_t *reply, unsigned db,
-                                            uint16_t other)
+static CAKE__NOINLINE void refuse(const cake__resp_server_t *server, const cake__reply_t *reply, unsigned db,
+                                  uint16_t overruled_by, bool is_held)
 {
     char dispute[DISPUTE_TEXT];
-    describe_dispute(server, db, other, dispute);
-    cake__reply_error(
-        reply,
-        "MISCONF %s. The command has not run. Start all nodes with the same --redis-db and --redis-strong flags.",
-        dispute);
+    describe_dispute(server, db, overruled_by, dispute);
+    if (overruled_by != 0)
+        cake__reply_error(
+            reply,
+            "MISCONF %s. The command has not run. Start all nodes with the same --redis-db and --redis-strong flags.",
+            dispute);
+    else if (is_held)
+        cake__reply_error(reply,
+                          "MISCONF database %u is now consistent, but its keys are still stored in the previous mode. "
+                          "The command has not run. To move the keys, run: datacake convert %u --from MODE",
+                          db, db);
+    else
+        cake__reply_error(reply, "MISCONF database %u is changing its mode. The command has not run. Try again.", db);
 }
 
 bool cake__mode_check_admit(const cake__resp_server_t *server, const cake__reply_t *reply, unsigned db)
 {
-    const uint16_t other = db < CAKE_REDIS_DBS_MAX ? atomic_load(&server->modes.overruled_by[db]) : 0;
-    if (other != 0)
-        refuse_overruled(server, reply, db, other);
-    if (other != 0 || db >= CAKE_REDIS_DBS_MAX || (atomic_load(&server->modes.held_dbs) >> db & 1) == 0)
-        return other == 0;
-    cake__reply_error(reply,
-                      "MISCONF database %u is now consistent, but its keys are still stored in the previous mode. The "
-                      "command has not run. To move the keys, run: datacake convert %u --from MODE",
-                      db, db);
+    if (db >= CAKE_REDIS_DBS_MAX)
+        return true;
+    const uint16_t overruled_by = atomic_load(&server->modes.overruled_by[db]);
+    const uint32_t held_dbs = atomic_load(&server->modes.held_dbs);
+    if (overruled_by == 0 && ((held_dbs | atomic_load(&server->databases.changing)) >> db & 1) == 0)
+        return true;
+    refuse(server, reply, db, overruled_by, (held_dbs >> db & 1) != 0);
     return false;
 }

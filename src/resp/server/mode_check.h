@@ -6,7 +6,11 @@
  * a node that is started with wrong flags never stops the nodes that were already running. A node does not count if it
  * has no Redis port, or does not serve the database. Version 0.4.0 does not publish its strong keys, so it takes no
  * side on them. A node that lacks one of the consistent databases of the cluster leaves the leadership to other
- * nodes. */
+ * nodes.
+ *
+ * Gossip takes time, so the side that loses continues for a moment. A database that has changed its mode on a running
+ * node therefore *settles*: it rejects commands until the other nodes have published the same mode. If they do not
+ * follow within SETTLE_MS, the sides decide. */
 #ifndef CAKE_RESP_SERVER_MODE_CHECK_H
 #define CAKE_RESP_SERVER_MODE_CHECK_H
 
@@ -20,7 +24,7 @@ struct cake__resp_server;
 
 typedef struct cake__mode_check {
     cake_watch_t *watch;
-    cake_timer_t retry; /* The timer runs after a comparison has failed for lack of memory. */
+    cake_timer_t retry; /* The timer runs while a database settles, and after a lack of memory. */
     /* Each element is the ID of a node whose mode overrules this node's mode of the database, or 0. The event loop
      * writes the array, and steps read it. */
     _Atomic uint16_t overruled_by[CAKE_REDIS_DBS_MAX];
@@ -31,12 +35,16 @@ typedef struct cake__mode_check {
     _Atomic uint32_t held_dbs; /* Bit N is set while the keys of database N await their conversion. */
     uint64_t prefixes_hash;    /* The hash identifies this node's strong prefixes, and is 0 without any. */
     bool is_published;
+    uint32_t settling_dbs;
+    uint64_t settled_ns; /* Those databases stop waiting at this time. */
 } cake__mode_check_t;
 
 /* Publishes the modes, and warns about keys that a change of mode has hidden. Call cake__mode_check_stop even after an
  * error. */
 int cake__mode_check_start(struct cake__resp_server *server);
 void cake__mode_check_stop(struct cake__resp_server *server);
+/* Publishes the new modes of these databases, and lets them settle. Returns 0 or CAKE_ENOMEM. */
+int cake__mode_check_renew(struct cake__resp_server *server, uint32_t dbs);
 
 /* Returns a mask in which bit N is set if this node must not serve database N. */
 uint32_t cake__overruled_dbs(const struct cake__resp_server *server);

@@ -234,6 +234,8 @@ static void start(proxy_t *proxy)
 {
     cake__resp_server_t *server = proxy->client.server;
     cake__resp_db_t *db = cake__shard_db_find(&server->merging, proxy->request->shard);
+    if (db != NULL && cake__is_db_in(&server->databases.changing, db->number))
+        db = NULL;
     if (db != NULL && proxy->batch.task == CAKE__TASK_COUNT && !count_keys(proxy, db))
         return;
     cake__list_remove(&proxy->link);

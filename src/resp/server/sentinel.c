@@ -114,7 +114,7 @@ static cake__port_facts_t report_facts(void *arg)
 {
     cake__resp_server_t *server = arg;
     cake__port_facts_t facts = {.misconfigured_dbs = cake__overruled_dbs(server)};
-    if (server->consistent.dbs == 0)
+    if (server->consistent.dbs == 0 || cake__now_ns(server->store->env) < server->sentinel.opened_ns)
         return facts;
     facts.is_leaderless = atomic_load(&server->sentinel.is_leaderless);
     cake__units_describe(&server->consistent, &facts);
@@ -139,6 +139,19 @@ void cake__sentinel_start(cake__resp_server_t *server)
         return;
     atomic_store(&server->sentinel.is_leaderless, true);
     cake__timer_arm_ms(server->store->env, &server->sentinel.timer, 0);
+}
+
+/* The first consistent database gets time for its election, so that the other databases stay in service. */
+void cake__sentinel_follow_dbs(cake__resp_server_t *server)
+{
+    cake__sentinel_t *sentinel = &server->sentinel;
+    if (server->consistent.dbs == 0) {
+        cake__sentinel_stop(server);
+        atomic_store(&sentinel->is_leaderless, false);
+    } else if (!sentinel->timer.is_armed) {
+        sentinel->opened_ns = sentinel->grace_until_ns = cake__deadline_ns(server->store->env, GRACE_MS);
+        cake__timer_arm_ms(server->store->env, &sentinel->timer, 0);
+    }
 }
 
 void cake__sentinel_stop(cake__resp_server_t *server)

@@ -35,6 +35,8 @@ typedef struct cake__sentinel {
     /* The failure of the member with this address is still to be announced, unless the string is empty. */
     char failed_address[CAKE_ADDR_TEXT_MAX];
     bool is_confirming; /* A request to the leader is in flight, and the announcement follows its reply. */
+    uint64_t
+        opened_ns; /* Until this time, the first consistent database of a running port does not affect its health. */
     /* SENTINEL can run on another thread, where it uses only the next two members. */
     atomic_bool is_leaderless;
     atomic_bool has_named_itself;
@@ -47,6 +49,8 @@ int cake__sentinel_attach(struct cake__resp_server *server);
 void cake__sentinel_detach(struct cake__resp_server *server);
 /* Starts to watch the leader, if the server has consistent databases. */
 void cake__sentinel_start(struct cake__resp_server *server);
+/* Starts or stops watching after a change of the databases. */
+void cake__sentinel_follow_dbs(struct cake__resp_server *server);
 void cake__sentinel_stop(struct cake__resp_server *server);
 
 /* Schedules the message +switch-master for a member that is dead or has left. */

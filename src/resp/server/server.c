@@ -89,6 +89,7 @@ static void stop(cake_node_t *node, void *arg, cake_event_fn ended, void *ended_
     server->closing_listeners =
         cake__listeners_close(&server->listeners, server->store->env, on_listener_closed, server);
     close_clients(server);
+    cake__databases_stop(server);
     cake__proxies_stop(server);
     cake__users_stop(server);
     cake__cluster_map_stop(server);
@@ -176,40 +177,6 @@ static int start_private(cake_node_t *node, void *arg)
     return 0;
 }
 
-static int take_dbs(cake__resp_server_t *server, const cake_redis_options_t *options)
-{
-    for (size_t i = 0; i < options->db_count; i++) {
-        const cake_redis_db_t *from = &options->dbs[i];
-        bool is_known = from->number < CAKE_REDIS_DBS_MAX && from->keyspace != NULL &&
-                        cake__is_name(cake__slice_str(from->keyspace), CAKE_KEYSPACE_NAME_MAX) &&
-                        cake_consistency_name(from->level) != NULL &&
-                        (!from->is_strong || (!from->is_cache && from->level == CAKE_NONE));
-        for (size_t k = 0; k < i && is_known; k++)
-            is_known = strcmp(options->dbs[k].keyspace, from->keyspace) != 0;
-        if (!is_known || server->context.dbs[from->number].exists)
-            return CAKE_EINVAL;
-        cake__merging_adopt(cake__resp_context_add_db(&server->context, from), from->is_cache);
-    }
-    const cake_redis_db_t functions = {.number = CAKE__FUNCTIONS_DB, .keyspace = CAKE_FUNCTIONS_KEYSPACE};
-    cake__merging_adopt(cake__resp_context_add_db(&server->context, &functions), false);
-    return server->context.dbs[0].exists ? 0 : CAKE_EINVAL;
-}
-
-/* Every database starts in the merging mode, and the other modes take over theirs. */
-static int init_modes(cake__resp_server_t *server, const cake_redis_options_t *options)
-{
-    const cake__mode_t **next = server->context.modes;
-    int err = cake__consistent_init(&server->consistent, &server->context, options);
-    if (err == 0)
-        err = cake__strong_init(&server->strong, &server->context, options);
-    if (server->consistent.dbs != 0)
-        *next++ = &cake__consistent_mode;
-    if (server->strong.registers != NULL)
-        *next++ = &cake__strong_mode;
-    *next = &cake__merging_mode;
-    return err;
-}
-
 static int open_tls(cake_env_t *env, const char *cert_file, const char *key_file, cake_tls_t **out)
 {
     if (cert_file == NULL && key_file == NULL)
@@ -235,9 +202,7 @@ static int take_options(cake__resp_server_t *server, const cake_redis_options_t 
         options->script_timeout_ms > CAKE_REDIS_SCRIPT_TIMEOUT_MAX_MS ||
         (options->events != NULL && !cake__events_read(cake__slice_str(options->events), &server->context.events)))
         return CAKE_EINVAL;
-    int err = take_dbs(server, options);
-    if (err == 0)
-        err = init_modes(server, options);
+    int err = cake__databases_init(server, options);
     if (err == 0)
         err = cake__cluster_map_init(server, options);
     return err != 0 ? err : open_tls(server->store->env, options->cert_file, options->key_file, &server->tls);

@@ -14,6 +14,7 @@
  *      mode_check.h       nodes with other modes           output_limits.h   client-output-buffer-limit
  *      listeners.h        TCP and the Unix socket          sync.c         RDB files for redis-cli --rdb
  *      settings.h         the table of the settings        shutdown.c     SHUTDOWN
+ *      databases.h        the modes of the databases, and their change
  *      for_server.h       what redis.conf needs besides the public options
  *      proxy.h            commands on the local shards of a sharded keyspace
  *      cluster/           the Redis Cluster port
@@ -24,6 +25,7 @@
 #include "resp/modes/strong/strong.h"
 #include "resp/server/client.h"
 #include "resp/server/cluster/cluster.h"
+#include "resp/server/databases.h"
 #include "resp/server/listeners.h"
 #include "resp/server/mode_check.h"
 #include "resp/server/protection.h"
@@ -69,6 +71,7 @@ typedef struct cake__resp_server {
     cake__list_t waiting_proxies; /* These batches for local shards wait for the start of a step (proxy.h). */
     bool has_new_proxies;
     struct cake__sync *sync; /* The pointer is NULL unless a client is receiving an RDB file. */
+    cake__databases_t databases;
     cake__mode_check_t modes;
     cake__sentinel_t sentinel;
     cake__cluster_map_t cluster;

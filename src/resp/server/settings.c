@@ -354,7 +354,7 @@ static int set_limits(void *arg)
     context->max_string_bytes = exceeds_store ? limits->max_string_bytes : 0;
     if (limits->lua_time_limit_ms != 0)
         context->script_timeout_ms = (int64_t)limits->lua_time_limit_ms;
-    if (consistent->dbs == 0)
+    if (!cake__consistent_is_open(consistent))
         return 0;
     consistent->script_timeout_ms = limits->script_timeout_ms;
     CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)

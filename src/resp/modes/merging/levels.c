@@ -30,9 +30,8 @@ typedef struct cake__hold {
 
 /* ---- Receipts ---------------------------------------------------------------------------------------------------- */
 
-static void on_delivered(void *arg, const cake__peer_t *peer, const struct cake__unit *unit)
+static void note_delivery(cake__merging_t *merging, const cake__peer_t *peer, const struct cake__unit *unit)
 {
-    cake__merging_t *merging = arg;
     const cake__resp_db_t *shard_db = cake__shard_db_find(merging, cake__shard_of_unit(unit));
     if (shard_db != NULL)
         (void)cake__receipts_delivered(&shard_db->merging->receipts, peer, unit);
@@ -232,13 +231,17 @@ static void count_committed(hold_t *hold, const cake_result_t *result)
 }
 
 /* Returns NULL unless the argument belongs to a write of the current step. */
+/* Searches this port and the older ones. */
 static cake__step_write_t *find_write(const cake__merging_t *merging, void *write_arg)
 {
-    for (size_t i = 0; i < merging->step.parts.count; i++) {
-        const cake__step_part_t *part = merging->step.parts.all[i];
-        if (write_arg == &part->write ||
-            (part->hold != NULL && (uintptr_t)write_arg - (uintptr_t)part->hold->writes < sizeof part->hold->writes))
-            return write_arg;
+    for (; merging != NULL; merging = merging->levels.older) {
+        for (size_t i = 0; i < merging->step.parts.count; i++) {
+            const cake__step_part_t *part = merging->step.parts.all[i];
+            if (write_arg == &part->write ||
+                (part->hold != NULL &&
+                 (uintptr_t)write_arg - (uintptr_t)part->hold->writes < sizeof part->hold->writes))
+                return write_arg;
+        }
     }
     return NULL;
 }
@@ -433,20 +436,43 @@ static bool may_stage(void *write)
     return cake__isolation_may_stage(((cake__step_write_t *)write)->part);
 }
 
+static void on_delivered(void *newest, const cake__peer_t *peer, const struct cake__unit *unit)
+{
+    for (cake__merging_t *merging = newest; merging != NULL; merging = merging->levels.older)
+        note_delivery(merging, peer, unit);
+}
+
+static void on_removed(void *newest, const cake_change_t *change)
+{
+    for (cake__merging_t *merging = newest; merging != NULL; merging = merging->levels.older)
+        cake__watcher_on_removed(merging, change);
+}
+
+static cake__merging_t *newest_port(const cake_store_t *store)
+{
+    return store->witness == NULL ? NULL : store->witness->arg;
+}
+
 void cake__levels_start(cake__merging_t *merging)
 {
-    for (size_t i = 0; i <= CAKE__FUNCTIONS_DB; i++)
-        merging->context->dbs[i].merging->receipts =
-            (cake__receipts_t){.store = merging->store, .keyspace = merging->context->dbs[i].keys.name};
-    merging->levels.witness =
-        (cake__witness_t){on_committed, on_delivered, cake__watcher_on_removed, owns_write, may_stage, merging};
+    merging->levels.older = newest_port(merging->store);
+    merging->levels.witness = (cake__witness_t){on_committed, on_delivered, on_removed, owns_write, may_stage, merging};
     merging->store->witness = &merging->levels.witness;
+}
+
+static void remove_witness(const cake__merging_t *merging)
+{
+    cake__merging_t *newest = newest_port(merging->store), **link = &newest;
+    while (*link != merging)
+        link = &(*link)->levels.older;
+    *link = merging->levels.older;
+    merging->store->witness = newest == NULL ? NULL : &newest->levels.witness;
 }
 
 void cake__levels_free(cake__merging_t *merging)
 {
     if (merging->levels.witness.arg != NULL)
-        merging->store->witness = NULL;
+        remove_witness(merging);
     for (size_t i = 0; i <= CAKE__FUNCTIONS_DB; i++)
         cake__receipts_free(&merging->context->dbs[i].merging->receipts);
 }

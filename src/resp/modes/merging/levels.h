@@ -21,6 +21,7 @@ typedef struct cake__step_write {
 
 typedef struct cake__levels {
     cake__witness_t witness;
+    struct cake__merging *older; /* The store has one witness, so the newest port passes its calls on. */
     size_t holds;
 } cake__levels_t;
 

@@ -122,20 +122,26 @@ void cake__merging_adopt(cake__resp_db_t *db, bool is_cache)
 {
     db->mode = &cake__merging_mode;
     db->merging->is_cache = db->capabilities.allows_atomic = is_cache;
+    db->merging->receipts = (cake__receipts_t){.store = db->context->store, .keyspace = db->keys.name};
 }
 
 /* Other writers can change the keyspace of any database that has no dataset, so all those keyspaces are watched. */
+int cake__merging_attach_db(cake__resp_db_t *db)
+{
+    cake__merging_t *merging = db->context->merging;
+    const bool is_sharded = cake__sharded_find(merging->store, db->keys.name) != NULL;
+    const int err = db->mode == &cake__merging_mode ? cake__reclaimer_attach(&db->keys, true) : 0;
+    merging->shard_dbs.is_outdated |= is_sharded;
+    if (err != 0 || db->capabilities.has_dataset || is_sharded)
+        return err;
+    return cake_store_watch(merging->store, db->keys.keyspace, cake__watcher_on_change, db, &db->merging->watch);
+}
+
 int cake__merging_attach(cake__merging_t *merging)
 {
     int err = 0;
-    for (size_t i = 0; i < CAKE_REDIS_DBS_MAX && err == 0; i++) {
-        cake__resp_db_t *db = &merging->context->dbs[i];
-        if (db->mode == &cake__merging_mode)
-            err = cake__reclaimer_attach(&db->keys, true);
-        if (db->exists && !db->capabilities.has_dataset && err == 0 &&
-            cake__sharded_find(merging->store, db->keys.name) == NULL)
-            err = cake_store_watch(merging->store, db->keys.keyspace, cake__watcher_on_change, db, &db->merging->watch);
-    }
+    for (size_t i = 0; i < CAKE_REDIS_DBS_MAX && err == 0; i++)
+        err = merging->context->dbs[i].exists ? cake__merging_attach_db(&merging->context->dbs[i]) : 0;
     return err;
 }
 
@@ -160,25 +166,78 @@ int cake__merging_start_evictor(cake__merging_t *merging)
 {
     cake__db_t *caches[CAKE_REDIS_DBS_MAX];
     size_t count = 0;
+    if (merging->evictor != NULL)
+        return 0;
     for (size_t i = 0; i < CAKE_REDIS_DBS_MAX; i++) {
         if (merging->dbs[i].is_cache)
             caches[count++] = &merging->context->dbs[i].keys;
     }
-    return cake__evictor_start(merging->store, caches, count, &merging->evictor);
+    int err = cake__evictor_start(merging->store, caches, count, &merging->evictor);
+    CAKE_LIST_FOR_EACH(link, &merging->shard_dbs.all)
+    {
+        cake__resp_db_t *shard_db = cake__shard_db_at(link);
+        if (err == 0 && merging->evictor != NULL && merging->dbs[shard_db->number].is_cache)
+            err = cake__evictor_add(merging->evictor, &shard_db->keys);
+    }
+    return err;
 }
 
 static void on_evictor_stopped(void *arg)
 {
     cake__merging_t *merging = arg;
     merging->evictor = NULL;
+    merging->is_evictor_stopping = false;
     cake__resp_context_check_closed(merging->context);
+}
+
+static void stop_evictor(cake__merging_t *merging)
+{
+    if (merging->evictor == NULL || merging->is_evictor_stopping)
+        return;
+    merging->is_evictor_stopping = true;
+    cake__evictor_stop(merging->evictor, on_evictor_stopped, merging);
+}
+
+/* The evictor stops last, because the other caches reject writes if they fill up without it. */
+bool cake__merging_drain(cake__merging_t *merging, uint32_t dbs, uint32_t next_caches)
+{
+    uint32_t busy_dbs = merging->isolation.wanted_dbs | merging->isolation.locked_dbs, caches = next_caches;
+    for (unsigned i = 0; i < CAKE_REDIS_DBS_MAX; i++) {
+        busy_dbs |= (uint32_t)(merging->dbs[i].holds > 0) << i;
+        caches |= (uint32_t)merging->dbs[i].is_cache << i;
+    }
+    CAKE_LIST_FOR_EACH(link, &merging->shard_dbs.all)
+    busy_dbs |= (uint32_t)(cake__shard_db_at(link)->merging->holds > 0) << cake__shard_db_at(link)->number;
+    if ((busy_dbs & dbs) != 0)
+        return false;
+    if ((caches & dbs) != 0)
+        stop_evictor(merging);
+    return !merging->is_evictor_stopping;
+}
+
+/* The database keeps a mode, because its last sessions may still be closing. The reclaimer may now fold the counter
+ * shares of this run, so the run must not write to the keyspace again. */
+void cake__merging_remove_db(cake__resp_db_t *db)
+{
+    cake__merging_db_t *state = db->merging;
+    CAKE_ASSERT(state->holds == 0 && state->part == NULL && db->keys.evictor == NULL);
+    if (db->keys.reclaimer != NULL)
+        db->context->txn.run = cake__run_renew(db->context->store, db->context->txn.run);
+    cake_watch_stop(state->watch);
+    cake__shard_dbs_remove(db);
+    cake__receipts_free(&state->receipts);
+    cake__db_free(&db->keys);
+    *state = (cake__merging_db_t){0};
+    db->mode = &cake__merging_mode;
+    db->prefix_mode = NULL;
+    db->capabilities = (cake__capabilities_t){0};
+    db->exists = false;
 }
 
 void cake__merging_stop(cake__merging_t *merging)
 {
     merging->store->env->ops->timer_cancel(merging->store->env, &merging->step.deferral);
-    if (merging->evictor != NULL)
-        cake__evictor_stop(merging->evictor, on_evictor_stopped, merging);
+    stop_evictor(merging);
 }
 
 static void on_script_thread_closed(void *arg)

@@ -101,6 +101,7 @@ typedef struct cake__merging {
     cake__housekeeping_t housekeeping;
     cake__shard_dbs_t shard_dbs;
     cake__evictor_t *evictor; /* The evictor is NULL if the storage has no limit, or if there is no cache. */
+    bool is_evictor_stopping;
 } cake__merging_t;
 
 extern const cake__mode_t cake__merging_mode;
@@ -133,10 +134,16 @@ void cake__merging_add_session(cake__session_t *session, cake__merging_session_t
 void cake__merging_adopt(cake__resp_db_t *db, bool is_cache);
 /* Watches the keyspaces. If the port cannot start, call cake__merging_detach. */
 int cake__merging_attach(cake__merging_t *merging);
+int cake__merging_attach_db(cake__resp_db_t *db);
 void cake__merging_detach(cake__merging_t *merging);
 /* Starts the timers, once nothing else can fail. */
 void cake__merging_start(cake__merging_t *merging);
+/* Does nothing if the evictor is running. */
 int cake__merging_start_evictor(cake__merging_t *merging);
+/* Returns whether these databases, which no session uses, can be removed. If one of them is a cache, or is about to be
+ * among next_caches, the evictor stops first. Call this function and the next one between steps. */
+bool cake__merging_drain(cake__merging_t *merging, uint32_t dbs, uint32_t next_caches);
+void cake__merging_remove_db(cake__resp_db_t *db);
 void cake__merging_stop(cake__merging_t *merging);
 /* Returns whether the mode has ended after cake__merging_stop. Otherwise it calls check_closed later. */
 bool cake__merging_close(cake__merging_t *merging);

@@ -122,7 +122,7 @@ static bool follow_db(cake__merging_t *merging, cake__resp_db_t *db)
         state->watch = NULL;
         if (db->mode != &cake__merging_mode)
             return true;
-        if (merging->shard_dbs.sharded_dbs == 0)
+        if (merging->context->modes[0] != &cake__routing_mode)
             start_routing(merging->context);
         merging->shard_dbs.sharded_dbs |= 1u << db->number;
         state->sharded = keyspace;
@@ -241,6 +241,22 @@ void cake__shard_dbs_start(cake__merging_t *merging)
     cake__shards_listen(merging->store, &merging->shard_dbs.listener);
     if (cake__sharded_first(merging->store) != NULL)
         on_shard_changed(&merging->shard_dbs.listener, NULL);
+}
+
+void cake__shard_dbs_remove(cake__resp_db_t *whole)
+{
+    cake__merging_db_t *state = whole->merging;
+    if (state->sharded == NULL)
+        return;
+    for (unsigned i = 0; state->shards != NULL && i < state->sharded->definition.shard_count; i++) {
+        if (state->shards[i] == NULL)
+            continue;
+        cake_watch_stop(state->shards[i]->merging->watch);
+        free_shard_db(state->shards[i]);
+    }
+    cake__free(whole->context->alloc, state->shards);
+    state->sharded->definition.is_cache = false;
+    whole->context->merging->shard_dbs.sharded_dbs &= ~(1u << whole->number);
 }
 
 void cake__shard_dbs_stop(cake__merging_t *merging)

@@ -20,7 +20,7 @@ typedef struct cake__shard_dbs {
     bool is_listening;
     bool is_outdated;     /* The plan or a role of this node has changed. */
     uint32_t sharded_dbs; /* The mask has a bit for each database whose keyspace is sharded. */
-    cake__list_t all;     /* The shard databases live until the port closes. */
+    cake__list_t all;     /* The shard databases live as long as their database. */
     cake__list_t late;    /* These shard databases have changed during the current reads. */
     uint64_t feed_until_ns;
     uint64_t retry_ns;   /* Blocked commands make another attempt at this time. */
@@ -47,6 +47,8 @@ typedef struct cake__proxy_state {
 /* ---- On the event loop thread ------------------------------------------------------------------------------------ */
 
 void cake__shard_dbs_start(struct cake__merging *merging);
+/* Frees the shard databases of a database that is being removed. */
+void cake__shard_dbs_remove(cake__resp_db_t *whole);
 /* Ends the listener and the watches. */
 void cake__shard_dbs_stop(struct cake__merging *merging);
 void cake__shard_dbs_free(struct cake__merging *merging);

@@ -126,29 +126,30 @@ const cake__mode_t cake__strong_mode = {
 
 /* ---- Lifetime ---------------------------------------------------------------------------------------------------- */
 
-int cake__strong_init(cake__strong_t *strong, cake__resp_context_t *context, const cake_redis_options_t *options)
+void cake__strong_init(cake__strong_t *strong, cake__resp_context_t *context)
 {
-    bool is_wanted = options->strong_prefix_count > 0;
     *strong = (cake__strong_t){context, context->store, context->alloc, .prefixes.alloc = context->alloc};
     context->strong = strong;
-    for (size_t i = 0; i < options->db_count; i++) {
-        cake__resp_db_t *db = &context->dbs[options->dbs[i].number];
-        is_wanted |= options->dbs[i].is_strong;
-        if (options->dbs[i].is_strong)
-            db->mode = &cake__strong_mode;
-        else if (options->strong_prefix_count > 0 && !db->capabilities.has_dataset)
-            db->prefix_mode = &cake__strong_mode;
-    }
-    if (is_wanted && options->registers == NULL)
-        return CAKE_EINVAL;
-    strong->registers = is_wanted ? options->registers : NULL;
+}
+
+int cake__strong_read_prefixes(const cake_redis_options_t *options, cake__buf_t *prefixes)
+{
     for (size_t i = 0; i < options->strong_prefix_count; i++) {
         const char *prefix = options->strong_prefixes == NULL ? NULL : options->strong_prefixes[i];
-        if (prefix == NULL || *prefix == '\0' || strlen(prefix) > CAKE_REGISTER_NAME_MAX)
+        if (options->registers == NULL || prefix == NULL || *prefix == '\0' || strlen(prefix) > CAKE_REGISTER_NAME_MAX)
             return CAKE_EINVAL;
-        cake__put_string(&strong->prefixes, cake__slice_str(prefix));
+        cake__put_string(prefixes, cake__slice_str(prefix));
     }
-    return strong->prefixes.err;
+    return prefixes->err;
+}
+
+void cake__strong_adopt(cake__resp_db_t *db, bool is_strong_db, cake_registers_t *registers)
+{
+    cake__strong_t *strong = db->context->strong;
+    if (!is_strong_db && strong->prefixes.len == 0)
+        return;
+    *(is_strong_db ? &db->mode : &db->prefix_mode) = &cake__strong_mode;
+    strong->registers = registers;
 }
 
 void cake__strong_free(cake__strong_t *strong)

@@ -16,15 +16,17 @@ typedef struct cake__strong {
     cake__resp_context_t *context;
     cake_store_t *store;
     const cake_alloc_t *alloc;
-    cake_registers_t *registers; /* The pointer is NULL if no key is strong. */
+    cake_registers_t *registers; /* The pointer is NULL until a key is strong. */
     cake__buf_t prefixes;        /* The prefixes are encoded as strings (base/bytes.h). */
 } cake__strong_t;
 
 extern const cake__mode_t cake__strong_mode;
 
-/* Gives the strong databases their mode. Call this function last, because prefixes depend on the other modes.
- * Returns 0, CAKE_EINVAL or CAKE_ENOMEM. */
-int cake__strong_init(cake__strong_t *strong, cake__resp_context_t *context, const cake_redis_options_t *options);
+void cake__strong_init(cake__strong_t *strong, cake__resp_context_t *context);
+/* Checks and encodes the prefixes of the options. Returns 0, CAKE_EINVAL or CAKE_ENOMEM. */
+int cake__strong_read_prefixes(const cake_redis_options_t *options, cake__buf_t *prefixes);
+/* Takes over the whole database, or else its keys with a strong prefix. */
+void cake__strong_adopt(cake__resp_db_t *db, bool is_strong_db, cake_registers_t *registers);
 void cake__strong_free(cake__strong_t *strong);
 
 /* ---- register_op.c ----------------------------------------------------------------------------------------------- */

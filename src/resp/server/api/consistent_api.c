@@ -103,7 +103,7 @@ int cake_consistent_async(cake_redis_t *redis, const cake_consistent_request_t *
     cake__resp_server_t *server = (cake__resp_server_t *)redis;
     cake_consistent_request_t request = {0};
     if (redis == NULL || given == NULL || fn == NULL || cake__options_copy(&request, sizeof request, given) != 0 ||
-        request.db >= CAKE_REDIS_DBS_MAX || !server->context.dbs[request.db].capabilities.has_dataset)
+        !cake__is_db_in(&server->databases.consistent, request.db))
         return CAKE_EINVAL;
     api_call_t *call = cake__malloc(server->alloc, sizeof *call);
     if (call == NULL)

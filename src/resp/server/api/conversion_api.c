@@ -51,8 +51,8 @@ static void on_fence_posted(void *arg)
 int cake_redis_swap_fence(cake_redis_t *redis, unsigned db, uint64_t expected, uint64_t desired, uint64_t *current)
 {
     cake__resp_server_t *server = (cake__resp_server_t *)redis;
-    if (redis == NULL || current == NULL || db >= CAKE_REDIS_DBS_MAX ||
-        !server->context.dbs[db].capabilities.has_dataset || (expected | desired) > CAKE_REDIS_FENCE_MAX)
+    if (redis == NULL || current == NULL || !cake__is_db_in(&server->databases.consistent, db) ||
+        (expected | desired) > CAKE_REDIS_FENCE_MAX)
         return CAKE_EINVAL;
     cake_env_t *env = server->store->env;
     if (desired != 0 && !cake__is_same_load(expected, desired) && cake__consistent_is_sharded(&server->consistent, db))

@@ -145,7 +145,7 @@ static int start_pause(void *arg)
 int cake_redis_pause_moves_async(cake_redis_t *redis, bool is_paused, cake_redis_pause_fn fn, void *arg)
 {
     pause_call_t call = {(cake__resp_server_t *)redis, is_paused, fn, arg};
-    if (redis == NULL || fn == NULL || call.server->consistent.dbs == 0)
+    if (redis == NULL || fn == NULL || atomic_load(&call.server->databases.consistent) == 0)
         return CAKE_EINVAL;
     return cake__store_run(call.server->store, start_pause, &call);
 }
@@ -169,7 +169,7 @@ static int start_check(void *arg)
 int cake_redis_start_shard_check(cake_redis_t *redis, unsigned db, uint64_t duration_ms)
 {
     cake__resp_server_t *server = (cake__resp_server_t *)redis;
-    if (redis == NULL || db >= CAKE_REDIS_DBS_MAX || !server->context.dbs[db].capabilities.has_dataset ||
+    if (redis == NULL || !cake__is_db_in(&server->databases.consistent, db) ||
         duration_ms > CAKE_REDIS_SHARD_CHECK_MAX_MS)
         return CAKE_EINVAL;
     check_request_t request = {&server->context, db, duration_ms};

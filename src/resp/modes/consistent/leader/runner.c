@@ -694,12 +694,15 @@ void cake__runner_use_users(cake__runner_t *runner, cake_users_t *users)
     runner->users = cake_users_retain(users);
 }
 
-static void add_dbs(cake__runner_t *runner, const cake__runner_options_t *options)
+void cake__runner_use_dbs(cake__runner_t *runner, const cake__resp_context_t *context, uint32_t dbs)
 {
     for (unsigned i = 0; i < CAKE_REDIS_DBS_MAX; i++) {
-        if ((options->dbs >> i & 1) == 0)
+        if (runner->context.dbs[i].exists)
+            cake__db_free(&runner->context.dbs[i].keys);
+        runner->context.dbs[i].exists = runner->context.dbs[i].capabilities.has_dataset = false;
+        if ((dbs >> i & 1) == 0)
             continue;
-        const cake_redis_db_t from = {.number = i, .keyspace = options->context->dbs[i].keys.keyspace};
+        const cake_redis_db_t from = {.number = i, .keyspace = context->dbs[i].keys.keyspace};
         cake__resp_db_t *db = cake__resp_context_add_db(&runner->context, &from);
         db->mode = &runner_mode;
         db->capabilities = CAKE__DATASET_CAPABILITIES;
@@ -729,7 +732,7 @@ cake__runner_t *cake__runner_new(const cake__runner_options_t *options)
     runner->keys_per_unit = KEYS_PER_UNIT;
     runner->replies.alloc = runner->trace.alloc = runner->traces.alloc = runner->uses.alloc = context->alloc;
     memcpy(runner->defaults, options->defaults, sizeof runner->defaults);
-    add_dbs(runner, options);
+    cake__runner_use_dbs(runner, context, options->dbs);
     cake__direct_attach(&runner->context.txn, &runner->direct);
     if (err == 0)
         return runner;

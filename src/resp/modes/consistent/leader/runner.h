@@ -119,6 +119,8 @@ typedef struct cake__runner_options {
 cake__runner_t *cake__runner_new(const cake__runner_options_t *options);
 void cake__runner_free(cake__runner_t *runner);
 void cake__runner_use_users(cake__runner_t *runner, cake_users_t *users);
+/* Replaces the databases, and takes their keyspaces from the context. Call this function between two requests. */
+void cake__runner_use_dbs(cake__runner_t *runner, const cake__resp_context_t *context, uint32_t dbs);
 cake__execution_outcome_t cake__runner_execute(cake__runner_t *runner, const cake__execution_t *execution);
 /* A *unit* is a command, a transaction or a piece of maintenance. Its changes and messages are all kept or all
  * undone. */

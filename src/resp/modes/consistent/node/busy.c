@@ -34,7 +34,7 @@ static bool kill_scripts(const cake__consistent_t *consistent, cake__script_acti
 
 void cake__busy_kill_all(const cake__consistent_t *consistent)
 {
-    if (consistent->dbs == 0)
+    if (!cake__consistent_is_open(consistent))
         return;
     (void)kill_scripts(consistent, CAKE__RUNS_SCRIPT);
     (void)kill_scripts(consistent, CAKE__RUNS_FUNCTION);

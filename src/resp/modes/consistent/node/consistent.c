@@ -150,10 +150,13 @@ static void on_tick(void *arg)
 
 cake__execution_outcome_t cake__consistent_execute(cake__executor_t *executor, const cake__execution_t *execution)
 {
-    const cake__shard_t *shard = cake__shard_of(executor);
+    cake__shard_t *shard = cake__shard_of(executor);
     cake__consistent_t *consistent = shard->consistent;
     if (!execution->is_on_worker && execution->is_first) {
         cake__runner_use_users(shard->runner, consistent->context->users);
+        if (shard->dbs_version != consistent->dbs_version)
+            cake__runner_use_dbs(shard->runner, consistent->context, consistent->dbs);
+        shard->dbs_version = consistent->dbs_version;
         shard->runner->direct.has_ranges = cake__store_understands(consistent->store, CAKE__FEATURE_RANGES);
     }
     shard->runner->number = execution->number;
@@ -178,45 +181,48 @@ static const cake__executor_t executor_callbacks = {.execute = cake__consistent_
                                                     .on_reset = cake__notices_reset,
                                                     .on_idle = on_executor_idle};
 
-int cake__consistent_init(cake__consistent_t *consistent, cake__resp_context_t *context,
-                          const cake_redis_options_t *options)
+void cake__consistent_init(cake__consistent_t *consistent, cake__resp_context_t *context)
 {
-    const char *policy_name = options->max_memory_policy != NULL ? options->max_memory_policy : "noeviction";
-    const int policy = cake__arg_index(cake__slice_str(policy_name), cake__eviction_policies);
     *consistent = (cake__consistent_t){context, context->store, context->alloc};
     context->consistent = consistent;
-    if ((options->sharded_dbs & ~options->consistent_dbs) != 0)
+}
+
+void cake__consistent_adopt(cake__resp_db_t *db)
+{
+    db->mode = &cake__consistent_mode;
+    db->capabilities = CAKE__DATASET_CAPABILITIES;
+}
+
+void cake__consistent_set_dbs(cake__consistent_t *consistent, uint32_t dbs, uint32_t sharded_dbs)
+{
+    consistent->dbs = dbs;
+    consistent->dbs_version++;
+    consistent->sharding.option_dbs = sharded_dbs;
+}
+
+int cake__consistent_open(cake__consistent_t *consistent, const cake_redis_options_t *options)
+{
+    cake__resp_context_t *context = consistent->context;
+    const char *policy_name = options->max_memory_policy != NULL ? options->max_memory_policy : "noeviction";
+    const int policy = cake__arg_index(cake__slice_str(policy_name), cake__eviction_policies);
+    CAKE_ASSERT(!cake__consistent_is_open(consistent) && options->groups != NULL);
+    if (policy < 0)
         return CAKE_EINVAL;
-    if (options->consistent_dbs == 0)
-        return 0;
-    if (options->groups == NULL || options->consistent_dbs >> CAKE_REDIS_DBS_MAX != 0 || policy < 0)
-        return CAKE_EINVAL;
-    uint32_t adopted_dbs = 0;
-    for (const cake_redis_db_t *from = options->dbs; from < options->dbs + options->db_count; from++) {
-        if ((options->consistent_dbs >> from->number & 1) == 0 || from->is_cache || from->is_strong ||
-            from->level != CAKE_NONE)
-            continue;
-        context->dbs[from->number].mode = &cake__consistent_mode;
-        context->dbs[from->number].capabilities = CAKE__DATASET_CAPABILITIES;
-        adopted_dbs |= 1u << from->number;
-    }
-    if (adopted_dbs != options->consistent_dbs)
-        return CAKE_EINVAL;
-    *consistent = (cake__consistent_t){.context = context,
-                                       .store = context->store,
-                                       .alloc = context->alloc,
-                                       .dbs = options->consistent_dbs,
-                                       .groups = options->groups,
-                                       .replicas = options->replicas,
-                                       .script_timeout_ms = (uint64_t)consistent->context->script_timeout_ms,
-                                       .status.settings = {consistent->context->events, options->max_memory_bytes,
-                                                           (uint64_t)policy, CAKE__STREAM_BATCH},
-                                       .timer = CAKE_TIMER_INIT(on_tick, consistent),
-                                       .collector = CAKE_TIMER_INIT(collect_garbage, consistent),
-                                       .scratch.alloc = consistent->alloc,
-                                       .changes.alloc = consistent->alloc,
-                                       .signals.alloc = consistent->alloc,
-                                       .messages.alloc = consistent->alloc};
+    *consistent = (cake__consistent_t){
+        .context = context,
+        .store = context->store,
+        .alloc = context->alloc,
+        .dbs = options->consistent_dbs,
+        .groups = options->groups,
+        .replicas = options->replicas,
+        .script_timeout_ms = (uint64_t)context->script_timeout_ms,
+        .status.settings = {context->events, options->max_memory_bytes, (uint64_t)policy, CAKE__STREAM_BATCH},
+        .timer = CAKE_TIMER_INIT(on_tick, consistent),
+        .collector = CAKE_TIMER_INIT(collect_garbage, consistent),
+        .scratch.alloc = consistent->alloc,
+        .changes.alloc = consistent->alloc,
+        .signals.alloc = consistent->alloc,
+        .messages.alloc = consistent->alloc};
     cake__list_init(&consistent->held);
     const int err = cake__shards_init(consistent, options->sharded_dbs, &executor_callbacks);
     consistent->home.executor.locker = &cake__shard_locker;
@@ -227,7 +233,7 @@ int cake__consistent_init(cake__consistent_t *consistent, cake__resp_context_t *
 int cake__consistent_start(cake__consistent_t *consistent)
 {
     const cake_group_options_t options = {sizeof options, .replicas = consistent->replicas, .min_replicas = 1};
-    if (consistent->dbs == 0)
+    if (!cake__consistent_is_open(consistent))
         return 0;
     cake__outage_postpone(consistent);
     consistent->home.unit.has_buckets = true;
@@ -241,7 +247,7 @@ int cake__consistent_start(cake__consistent_t *consistent)
 
 void cake__consistent_stop(cake__consistent_t *consistent)
 {
-    if (consistent->dbs == 0)
+    if (!cake__consistent_is_open(consistent))
         return;
     consistent->store->env->ops->timer_cancel(consistent->store->env, &consistent->timer);
     consistent->store->env->ops->timer_cancel(consistent->store->env, &consistent->collector);
@@ -251,7 +257,7 @@ void cake__consistent_stop(cake__consistent_t *consistent)
 
 void cake__consistent_free(cake__consistent_t *consistent)
 {
-    if (consistent->dbs == 0)
+    if (!cake__consistent_is_open(consistent))
         return;
     cake__shards_free(consistent);
     cake__buf_free(&consistent->scratch);

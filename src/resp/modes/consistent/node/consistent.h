@@ -9,7 +9,7 @@
  *   busy.h           BUSY errors and SCRIPT KILL              outage.c        the clients of a silent group
  *   saving.h         BGSAVE and LASTSAVE                      shard_check.h   what sharding would reject
  *
- * The functions here run on the event loop thread, and do nothing if no database is consistent. */
+ * The functions here run on the event loop thread, and do nothing until the mode is open. */
 #ifndef CAKE_RESP_MODES_CONSISTENT_NODE_CONSISTENT_H
 #define CAKE_RESP_MODES_CONSISTENT_NODE_CONSISTENT_H
 
@@ -33,9 +33,14 @@ extern const cake__mode_t cake__consistent_mode;
 
 /* consistent.c */
 
-/* Gives the consistent databases their mode. Returns 0, CAKE_EINVAL or CAKE_ENOMEM. */
-int cake__consistent_init(cake__consistent_t *consistent, cake__resp_context_t *context,
-                          const cake_redis_options_t *options);
+void cake__consistent_init(cake__consistent_t *consistent, cake__resp_context_t *context);
+/* Gives a database this mode. */
+void cake__consistent_adopt(cake__resp_db_t *db);
+/* Opens the mode for the first consistent databases, which must have been adopted. Returns 0, CAKE_EINVAL or
+ * CAKE_ENOMEM. Call cake__consistent_free in any case. */
+int cake__consistent_open(cake__consistent_t *consistent, const cake_redis_options_t *options);
+/* Replaces the databases of the open mode. Both masks may be 0. */
+void cake__consistent_set_dbs(cake__consistent_t *consistent, uint32_t dbs, uint32_t sharded_dbs);
 int cake__consistent_start(cake__consistent_t *consistent);
 /* Runs one item as the callback of the executor. The simulator wraps the function to charge time for its work. */
 cake__execution_outcome_t cake__consistent_execute(cake__executor_t *executor, const cake__execution_t *execution);

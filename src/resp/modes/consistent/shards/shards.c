@@ -140,7 +140,7 @@ static void free_released_shards(cake__consistent_t *consistent)
 bool cake__shards_are_busy(const cake__consistent_t *consistent)
 {
     const cake__list_t *lists[] = {&consistent->sharding.shards, &consistent->sharding.released};
-    for (size_t i = 0; i < CAKE_COUNT_OF(lists) && consistent->dbs != 0; i++) {
+    for (size_t i = 0; i < CAKE_COUNT_OF(lists) && cake__consistent_is_open(consistent); i++) {
         CAKE_LIST_FOR_EACH(link, lists[i])
         {
             if (CAKE_CONTAINER_OF(link, cake__shard_t, link)->executor.is_busy)

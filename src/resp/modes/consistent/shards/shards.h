@@ -79,6 +79,7 @@ typedef struct cake__shard {
     uint64_t seed;       /* The name has this seed. It is 0 for the home group. */
     cake__executor_t executor;
     struct cake__runner *runner;
+    uint32_t dbs_version; /* The runner has the databases of this version, or of a later one. */
     size_t calls; /* The struct is not freed while so many callbacks of the mover and the resolver are pending. */
     bool is_maintenance_running;
     uint64_t maintenance_version; /* The dataset had this version when maintenance last began. */
@@ -174,7 +175,8 @@ typedef struct cake__consistent {
     cake__resp_context_t *context;
     cake_store_t *store;
     const cake_alloc_t *alloc;
-    uint32_t dbs; /* The mask has a bit for each consistent database. */
+    uint32_t dbs;         /* The mask has a bit for each consistent database. */
+    uint32_t dbs_version; /* The number changes with the mask, and with the keyspaces of those databases. */
     cake_groups_t *groups;
     uint32_t replicas;
     uint64_t script_timeout_ms; /* In Redis, CONFIG SET cannot make a script fail, so it cannot lower this limit. */
@@ -219,6 +221,12 @@ typedef struct cake__consistent {
     uint32_t exported_dbs;
     uint32_t loading_dbs;
 } cake__consistent_t;
+
+/* The mode stays open after its last database has left. */
+static inline bool cake__consistent_is_open(const cake__consistent_t *consistent)
+{
+    return consistent->groups != NULL;
+}
 
 #define CAKE__SHARDS_FOR_EACH(shard, sharding)                                                                         \
     for (cake__shard_t *shard = cake__shards_next(sharding, &(sharding)->shards); (shard) != NULL;                     \

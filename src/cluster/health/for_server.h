@@ -1,0 +1,11 @@
+/* for_server.h declares what only the server needs from the health of a node. */
+#ifndef CAKE_CLUSTER_HEALTH_FOR_SERVER_H
+#define CAKE_CLUSTER_HEALTH_FOR_SERVER_H
+
+#include <datacake/node.h>
+
+/* Call this function before a node that has been ready opens its groups. The node then does not wait for its votes,
+ * because all nodes would become unready together. The call blocks. Returns 0, CAKE_ENOMEM or CAKE_ECLOSED. */
+int cake__cluster_stay_ready(cake_node_t *node);
+
+#endif
