@@ -22,13 +22,13 @@ enum exit_status {
     EXIT_CRITICAL = 10 /* datacake doctor has found a critical problem. */
 };
 
-/* This enum says whether the cluster can store a value in place of a server flag, and when that value applies. */
+/* This enum says whether the cluster can store a value in place of a server flag, and how that value applies. */
 typedef enum setting_kind {
     KIND_NODE,             /* The flag belongs to one node, or to another command. */
     KIND_LIVE,             /* The flag changes while the node runs. */
     KIND_BACKUP,           /* The flag belongs to the backup schedule, which also changes while the node runs. */
-    KIND_AT_START,         /* The flag changes at the next start of each node. */
-    KIND_DATABASE,         /* Each database has a setting. Only its option "sharded" changes while the node runs. */
+    KIND_PREFIXES,         /* The flag repeats. Its setting separates the prefixes with spaces. */
+    KIND_DATABASE,         /* Each database has a setting. */
     KIND_DATASET,          /* The consistent databases store the value, as they do for CONFIG SET. */
     KIND_PASSWORD,         /* The setting has no flag. Its stored value is the sealed ring of passwords.h. */
     KIND_PREVIOUS_PASSWORD /* The setting is the other password of that ring, and exists only during a rotation. */

@@ -256,7 +256,6 @@ def test_limits_change_without_a_restart(cluster: Cluster) -> None:
         assert consistent("CONFIG", "GET", "lua-time-limit")[1] == b"900"
         change(node, "unset", "redis-script-timeout-ms")
         assert consistent("CONFIG", "GET", "lua-time-limit")[1] == b"600000"
-        assert not any("needs_restart" in setting for setting in settings_of(node).values())
 
 
 def test_a_single_node_starts_and_ends_sharding(cluster: Cluster) -> None:
@@ -287,9 +286,8 @@ def test_a_stored_value_ends_a_difference_of_flags(cluster: Cluster) -> None:
 def test_nodes_start_with_the_stored_settings(cluster: Cluster) -> None:
     first = cluster.add(*REDIS, "--drain-s", "0")
     wait_for("a voter", lambda: first.ask("PUT", "/registers/names/key", "1").status == 200)
-    assert "next start" in change(first, "set", "db.1", "cache")
+    change(first, "set", "db.1", "cache")
     change(first, "set", "redis-strong", "lock: job:")
-    wait_finding(first, "setting_needs_restart", "warning", [1], "db.1")
     first.stop()
     first.start()
     second = cluster.add(*REDIS, "--drain-s", "0")
@@ -299,9 +297,9 @@ def test_nodes_start_with_the_stored_settings(cluster: Cluster) -> None:
         assert client("SET", f"job:{node.id}", 1, "NX") == b"OK"
         assert isinstance(client("SET", "other", 1, "NX"), RuntimeError)
         assert client("SELECT", 1) == b"OK"
-    assert not checks_of(first) & {"setting_needs_restart", "flags_differ"}
+    assert "flags_differ" not in checks_of(first)
     change(second, "unset", "db.1")
-    assert settings_of(first)["db.1"] == {"value": "", "source": "default", "needs_restart": True}
+    assert settings_of(first)["db.1"] == {"value": "", "source": "default"}
 
     second.stop()
     for count, damaged in enumerate(['"revision": 7', '"revision": 7, "values": {"replace-after": 400}}'], 1):

@@ -33,7 +33,7 @@ static void print_setting(const json_t *setting)
     printf("%-24s %-20s %s", text_of(setting, "name"), *value == '\0' ? "-" : value, text_of(setting, "source"));
     if (json_object_get(setting, "configured") != NULL)
         printf("; this node was started with %s", text_of(setting, "configured"));
-    printf("%s\n", is_so(setting, "needs_restart") ? "; waits for a restart" : "");
+    printf("\n");
 }
 
 /* The list omits the databases after 0 that nobody has configured. */
@@ -44,8 +44,7 @@ static void print_settings(const json_t *response)
     for (size_t i = 0; i < json_array_size(list); i++) {
         const json_t *setting = json_array_get(list, i);
         const char *name = text_of(setting, "name");
-        if (!is_database(name) || strcmp(name, "db.0") == 0 || strcmp(text_of(setting, "source"), "default") != 0 ||
-            is_so(setting, "needs_restart"))
+        if (!is_database(name) || strcmp(name, "db.0") == 0 || strcmp(text_of(setting, "source"), "default") != 0)
             print_setting(setting);
     }
     if (json_object_get(response, "problem") != NULL)
@@ -130,14 +129,19 @@ static void print_result(const char *name, const json_t *response)
                "node, and then run: datacake config unset previous-" PASSWORD_SETTING "\n");
     else if (strstr(name, PASSWORD_SETTING) != NULL)
         printf("Only the current password is valid.\n");
-    if (is_so(setting, "needs_restart"))
-        printf("Each node uses this value from its next start on, so restart the nodes one at a time.%s\n",
-               is_database(name) ? " To move the keys, see: datacake help convert" : "");
+    if (json_object_get(response, "moved_keys") != NULL)
+        printf("Keys moved to the new mode: %lld.\n", number_of(response, "moved_keys"));
     (void)fflush(stdout);
 }
 
-static int run_change(const args_t *args, const char *name, const char *value)
+/* The node reads all keys of a database before it responds to a change of the mode or of the strong prefixes. */
+static int run_change(const args_t *given, const char *name, const char *value)
 {
+    command_t command = *given->command;
+    args_t copy = *given;
+    const args_t *args = &copy;
+    command.is_patient = is_database(name) || strcmp(name, "redis-strong") == 0;
+    copy.command = &command;
     text_t path = TEXT_INIT(0), body = TEXT_INIT(0);
     uint64_t timeout_ms = DEFAULT_TIMEOUT_MS;
     json_t *response = NULL;
@@ -151,7 +155,7 @@ static int run_change(const args_t *args, const char *name, const char *value)
     if (status == 0 && !args_has(args, "json"))
         print_result(name, response);
     const json_t *setting = find_setting(response, name);
-    if (status == 0 && is_database(name) && !is_so(setting, "needs_restart") && !args_has(args, "no-wait"))
+    if (status == 0 && is_database(name) && !args_has(args, "no-wait"))
         status = await_shards(args, strtoll(name + 3, NULL, 10), strstr(text_of(setting, "value"), ",sharded") != NULL,
                               timeout_ms);
     json_decref(response);
@@ -208,7 +212,8 @@ const command_t config_command = {
     .summary = "show or change the settings of the whole cluster",
     .details = "Without arguments, lists each setting with its value and the source of that value. A stored value\n"
                "overrides the flags of every node, and unset returns to the flags. Every live node checks a change\n"
-               "before it is stored, and has applied it when the command returns.\n\n"
+               "before it is stored, and has applied it when the command returns. A new mode of a database also\n"
+               "moves its keys.\n\n"
                "  datacake config set maxmemory 4gb\n"
                "  datacake config set db.0 consistent,sharded\n"
                "  datacake config set backup-to s3://bucket/prefix\n"

@@ -9,8 +9,8 @@ static void print_result(const args_t *args, unsigned db, const char *mode, cons
 {
     const long long copied = number_of(result, "copied"), kept = number_of(result, "kept");
     if (args_has(args, "to"))
-        printf("moved %lld keys of database %u to mode %s; now run datacake config set db.%u %s "
-               "(or use --redis-db %u=%s), and restart each node\n",
+        printf("moved %lld keys of database %u to mode %s; now run datacake config set db.%u %s, or restart each node "
+               "with --redis-db %u=%s\n",
                copied, db, mode, db, mode, db, mode);
     else if (args_has(args, "discard"))
         printf("deleted the keys that database %u had in mode %s\n", db, mode);
@@ -64,12 +64,12 @@ const command_t convert_command = {
     .least = 1,
     .most = 1,
     .summary = "change the mode of a Redis database, and keep its keys",
-    .details = "To make database 0 consistent, set its mode, restart each node, and then move the keys:\n\n"
-               "  datacake config set db.0 consistent\n"
+    .details = "datacake config set db.N MODE changes a mode without a restart, and runs this command itself. If the\n"
+               "flags of the nodes select the modes, make database 0 consistent by restarting each node with\n"
+               "--redis-db 0=consistent, and then run:\n\n"
                "  datacake convert 0 --from data\n\n"
-               "For the way back, move the keys, set the mode, and then restart each node:\n\n"
-               "  datacake convert 0 --to data\n"
-               "  datacake config set db.0 data\n\n"
+               "For the way back, move the keys, and then restart each node with --redis-db 0=data:\n\n"
+               "  datacake convert 0 --to data\n\n"
                "Between strong and data or cache, do both. A change between data and cache needs only the restart.\n"
                "All nodes must be up. The database rejects commands during the change. The old keys are deleted after\n"
                "their copy has been verified. After an interruption, run the command again.",

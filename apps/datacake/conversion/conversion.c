@@ -30,6 +30,7 @@ typedef enum stage {
 typedef struct conversion {
     const conversion_host_t *host;
     const http_options_t *node;
+    const redis_modes_t *modes;
     const conversion_request_t *request;
     conversion_result_t *result;
     problem_t *problem;
@@ -170,6 +171,8 @@ static bool take_over(conversion_t *conversion)
         return true;
     if (was_strong == conversion->is_strong && (request->is_to_consistent || !was_import))
         return enter_stage(conversion, stage);
+    if (was_strong == conversion->is_strong && stage == STAGE_IMPORTING && request->may_cancel)
+        return enter_stage(conversion, STAGE_EXPORTED); /* The other mode still has all keys. */
     conversion->result->is_unfinished = false;
     return problem_set(conversion->problem, PROBLEM_FATAL,
                        "database %u is in another conversion; first run: datacake convert %u --from %s", request->db,
@@ -329,12 +332,7 @@ static bool export_keys(conversion_t *conversion)
 
 static const char *keyspace_of(const conversion_t *conversion)
 {
-    const http_options_t *node = conversion->node;
-    for (size_t i = 0; i < node->redis_db_count; i++) {
-        if (node->redis_dbs[i].number == conversion->request->db)
-            return node->redis_dbs[i].keyspace;
-    }
-    return NULL;
+    return redis_modes_find(conversion->modes, conversion->request->db)->keyspace;
 }
 
 /* The level `all` puts each write on every node before the source is deleted. */
@@ -350,14 +348,14 @@ static bool open_other_mode(conversion_t *conversion)
     options.dbs = &db;
     options.db_count = 1;
     options.registers = node->registers;
-    options.strong_prefixes = node->strong_prefixes;
-    options.strong_prefix_count = node->strong_prefix_count;
+    options.strong_prefixes = conversion->modes->prefixes;
+    options.strong_prefix_count = conversion->modes->prefix_count;
     conversion->other = (key_source_t){.port = &conversion->other_port,
                                        .can_scan = !is_strong,
                                        .registers = node->registers,
                                        .keyspace = db.keyspace,
-                                       .prefixes = is_strong ? all_keys : node->strong_prefixes,
-                                       .prefix_count = is_strong ? 1 : node->strong_prefix_count};
+                                       .prefixes = is_strong ? all_keys : conversion->modes->prefixes,
+                                       .prefix_count = is_strong ? 1 : conversion->modes->prefix_count};
     const int err = cake_redis_open(node->store, &options, &conversion->other_port.redis);
     return err == 0 || problem_set(conversion->problem, PROBLEM_FATAL, "cannot open the keys of mode %s: %s",
                                    conversion->request->mode, cake_strerror(err));
@@ -374,31 +372,73 @@ static bool run_stages(conversion_t *conversion)
     return open_other_mode(conversion) && (is_import ? import_keys(conversion) : export_keys(conversion));
 }
 
-bool conversion_run(const conversion_host_t *host, const conversion_request_t *request, conversion_result_t *result)
+static conversion_t new_conversion(const conversion_host_t *host, const conversion_request_t *request,
+                                   conversion_result_t *result)
 {
     const port_t port = {.is_stopping = host->is_stopping, .problem = &result->problem};
     conversion_t conversion = {.host = host,
                                .node = host->node,
+                               .modes = host->node->redis_modes,
                                .request = request,
                                .result = result,
                                .problem = &result->problem,
                                .is_strong = strcmp(request->mode, "strong") == 0,
                                .consistent_port = port,
                                .other_port = port};
-    if ((host->node->consistent_dbs >> request->db & 1) == 0)
-        return problem_set(&result->problem, PROBLEM_FATAL,
-                           "database %u is not consistent on this node; a conversion in either direction requires "
-                           "that all nodes run with --redis-db %u=consistent",
-                           request->db, request->db);
-    if (!conversion.is_strong && cake_store_shard_count(host->node->store, keyspace_of(&conversion)) > 0)
-        return problem_set(&result->problem, PROBLEM_FATAL,
-                           "database %u uses the sharded keyspace %s, which datacake convert does not support; export "
-                           "the database to an RDB file in its old mode, and import that file in the new mode",
-                           request->db, keyspace_of(&conversion));
     conversion.consistent_port.redis = host->node->redis;
     conversion.consistent_port.db = request->db;
+    return conversion;
+}
+
+static bool check_keyspace(const conversion_t *conversion)
+{
+    const unsigned db = conversion->request->db;
+    if (redis_modes_find(conversion->modes, db) == NULL)
+        return problem_set(conversion->problem, PROBLEM_FATAL, "this node has no database %u", db);
+    return conversion->is_strong || cake_store_shard_count(conversion->node->store, keyspace_of(conversion)) == 0 ||
+           problem_set(conversion->problem, PROBLEM_FATAL,
+                       "database %u uses the sharded keyspace %s, which datacake convert does not support; export "
+                       "the database to an RDB file in its old mode, and import that file in the new mode",
+                       db, keyspace_of(conversion));
+}
+
+bool conversion_check(const conversion_host_t *host, const conversion_request_t *request, problem_t *problem)
+{
+    conversion_result_t result = {0};
+    const conversion_t conversion = new_conversion(host, request, &result);
+    const bool may_run = check_keyspace(&conversion) && visit_nodes(&conversion, false, CHANGE_COUNT);
+    *problem = result.problem;
+    return may_run;
+}
+
+bool conversion_find_unfinished(const conversion_host_t *host, unsigned db, unfinished_conversion_t *out,
+                                problem_t *problem)
+{
+    const conversion_request_t request = {db};
+    conversion_result_t result = {0};
+    conversion_t conversion = new_conversion(host, &request, &result);
+    const bool has_fence = swap_fence(&conversion, 0);
+    const stage_t stage = current_stage(&conversion);
+    *problem = result.problem;
+    if (stage == STAGE_NONE || stage > STAGE_EXPORTED) /* The fence of a restore has the last number. */
+        *out = (unfinished_conversion_t){record_awaited_mode(host->node, db)};
+    else
+        *out = (unfinished_conversion_t){(conversion.consistent_port.fence & STRONG_BIT) != 0 ? "strong" : "data",
+                                         stage == STAGE_IMPORTING || stage >= STAGE_EXPORTING};
+    return has_fence;
+}
+
+bool conversion_run(const conversion_host_t *host, const conversion_request_t *request, conversion_result_t *result)
+{
+    conversion_t conversion = new_conversion(host, request, result);
+    if ((conversion.modes->consistent_dbs >> request->db & 1) == 0)
+        return problem_set(&result->problem, PROBLEM_FATAL,
+                           "database %u is not consistent on this node; a conversion in either direction requires "
+                           "that all nodes run with --redis-db %u=consistent; datacake config set db.%u MODE makes "
+                           "all steps",
+                           request->db, request->db, request->db);
     conversion.consistent = (key_source_t){.port = &conversion.consistent_port, .can_scan = true};
-    const bool has_succeeded = run_stages(&conversion);
+    const bool has_succeeded = check_keyspace(&conversion) && run_stages(&conversion);
     cake_redis_close(conversion.other_port.redis);
     port_free(&conversion.consistent_port);
     port_free(&conversion.other_port);

@@ -31,6 +31,7 @@ typedef struct conversion_request {
     bool is_to_consistent;
     char mode[8]; /* This is the other mode: data, cache or strong. */
     old_keys_t old_keys;
+    bool may_cancel; /* A conversion out of the mode may discard the partial copy of an unfinished one into it. */
 } conversion_request_t;
 
 typedef struct conversion_result {
@@ -52,5 +53,17 @@ typedef struct conversion_host {
 /* Blocks until the conversion has ended, and returns false after a problem. The caller must be inside http_enter, and
  * must already report is_converting. */
 bool conversion_run(const conversion_host_t *host, const conversion_request_t *request, conversion_result_t *result);
+
+/* Makes the checks of a conversion that do not need the database to be consistent. Returns false after a problem. */
+bool conversion_check(const conversion_host_t *host, const conversion_request_t *request, problem_t *problem);
+
+typedef struct unfinished_conversion {
+    const char *mode;     /* This is the other mode, data or strong. It is NULL if no conversion is unfinished. */
+    bool can_end_outside; /* A conversion to that mode can continue or cancel the unfinished one. */
+} unfinished_conversion_t;
+
+/* Examines a consistent database. Returns false after a problem. */
+bool conversion_find_unfinished(const conversion_host_t *host, unsigned db, unfinished_conversion_t *out,
+                                problem_t *problem);
 
 #endif

@@ -7,7 +7,8 @@
 
 #include <datacake/backup.h>
 
-#define ADVICE_MAX 256u
+#define ADVICE_MAX      256u
+#define STORED_NAME_MAX 24u
 
 typedef struct databases {
     const cake_redis_db_t *list;
@@ -16,6 +17,58 @@ typedef struct databases {
     uint32_t with_records; /* Bit N is set if the keyspace of database N has live records in the store. */
     uint32_t were_strong;
 } databases_t;
+
+/* ---- The old modes in the settings ------------------------------------------------------------------------------- */
+
+static const char *format_stored_name(unsigned db, char name[STORED_NAME_MAX])
+{
+    (void)snprintf(name, STORED_NAME_MAX, "old-mode.%u", db);
+    return name;
+}
+
+static const char *find_stored_mode(const json_t *values, unsigned db)
+{
+    char name[STORED_NAME_MAX];
+    return json_string_value(json_object_get(values, format_stored_name(db, name)));
+}
+
+bool record_store_mode(json_t *values, unsigned db, const char *mode)
+{
+    char name[STORED_NAME_MAX];
+    (void)json_object_del(values, format_stored_name(db, name));
+    return mode == NULL || json_object_set_new(values, name, json_string(mode)) == 0;
+}
+
+void record_read_stored_modes(mode_record_t *record, const json_t *values)
+{
+    uint32_t dbs[2] = {0};
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
+        const char *mode = find_stored_mode(values, db);
+        if (mode != NULL)
+            dbs[strcmp(mode, "strong") == 0] |= 1u << db;
+    }
+    record->stored_data = dbs[false];
+    record->stored_strong = dbs[true];
+}
+
+const char *record_stored_mode(const mode_record_t *record, unsigned db)
+{
+    return (record->stored_strong >> db & 1) != 0 ? "strong" : (record->stored_data >> db & 1) != 0 ? "data" : NULL;
+}
+
+int record_release_converted(const http_options_t *node, const json_t *values, uint32_t dbs)
+{
+    const uint32_t held = cake_redis_held_dbs(node->redis) & dbs;
+    int err = 0;
+    for (unsigned db = 0; err == 0 && db < CAKE_REDIS_DBS_MAX; db++) {
+        const char *mode = record_stored_mode(node->modes, db);
+        if ((held >> db & 1) != 0 && mode != NULL && find_stored_mode(values, db) == NULL)
+            err = record_change(node, strcmp(mode, "strong") == 0 ? CHANGE_FROM_REGISTERS : CHANGE_FROM_STORE, db);
+    }
+    return err;
+}
+
+/* ---- Hidden keys ------------------------------------------------------------------------------------------------- */
 
 static void note_keyspace(void *arg, const cake_keyspace_info_t *info)
 {
@@ -52,9 +105,13 @@ int record_find_registers(mode_record_t *record, cake_storage_t *storage, const 
     return err;
 }
 
-/* The node's copy of the registers can be outdated, so it counts only for the databases in `unconverted`. */
-static void add_registers(databases_t *dbs, const mode_record_t *record, uint32_t unconverted)
+/* The node's copy of the registers can be outdated, and the settings name an old mode a little longer than necessary, so
+ * both count only for the databases in `unconverted`. */
+static void add_unconverted(databases_t *dbs, const mode_record_t *record, uint32_t unconverted)
 {
+    const uint32_t stored_data = record->stored_data & unconverted, stored_strong = record->stored_strong & unconverted;
+    dbs->with_records = (dbs->with_records | stored_data) & ~stored_strong;
+    dbs->were_strong |= stored_strong;
     const uint32_t unexplained = unconverted & ~dbs->with_records & ~dbs->were_strong;
     dbs->with_records |= unexplained & record->with_prefixed_registers;
     dbs->were_strong |= unexplained & record->with_registers & ~record->with_prefixed_registers;
@@ -102,7 +159,7 @@ int record_start(const args_t *args, const char *dir, cake_store_t *store, const
     int err = find_keys(&dbs, dir, store);
     if (err == 0 && dir != NULL)
         err = cake__datadir_read_dbs(dir, CAKE__DATADIR_CONSISTENT, &were_consistent);
-    add_registers(&dbs, record, ~were_consistent);
+    add_unconverted(&dbs, record, ~were_consistent);
     for (size_t i = 0; err == 0 && i < dbs.count; i++) {
         char advice[ADVICE_MAX];
         const uint32_t bit = 1u << dbs.list[i].number;
@@ -111,8 +168,11 @@ int record_start(const args_t *args, const char *dir, cake_store_t *store, const
         if (mode == NULL)
             continue;
         redis->held_dbs |= bit & dbs.consistent & ~were_consistent;
-        log_line(log, CAKE_LOG_WARN, "Redis database %u %s the keys that it had in mode %s. %s", dbs.list[i].number,
-                 (redis->held_dbs & bit) != 0 ? "rejects commands, because it lacks" : "lacks", mode, advice);
+        if (record_stored_mode(record, dbs.list[i].number) != NULL)
+            log_line(log, CAKE_LOG_INFO, "Redis database %u waits for its keys from mode %s", dbs.list[i].number, mode);
+        else
+            log_line(log, CAKE_LOG_WARN, "Redis database %u %s the keys that it had in mode %s. %s", dbs.list[i].number,
+                     (redis->held_dbs & bit) != 0 ? "rejects commands, because it lacks" : "lacks", mode, advice);
     }
     if (err == 0)
         err = update_file(dir, CAKE__DATADIR_CONSISTENT, dbs.consistent & ~redis->held_dbs, 0);
@@ -131,7 +191,7 @@ int record_change(const http_options_t *node, mode_change_t change, unsigned db)
         atomic_fetch_add(&node->modes->deletions, 1);
         return 0;
     }
-    const uint32_t bit = 1u << db & node->consistent_dbs;
+    const uint32_t bit = 1u << db & node->redis_modes->consistent_dbs;
     const bool is_consistent = change == CHANGE_FROM_STORE || change == CHANGE_FROM_REGISTERS;
     int err = update_file(node->data_dir, CAKE__DATADIR_STRONG, change == CHANGE_TO_REGISTERS ? bit : 0,
                           change == CHANGE_FROM_REGISTERS ? 1u << db : 0);
@@ -143,15 +203,32 @@ int record_change(const http_options_t *node, mode_change_t change, unsigned db)
     return err;
 }
 
-json_t *record_report(const http_options_t *node, bool is_converting)
+static databases_t examine_running(const http_options_t *node, uint32_t held)
 {
-    databases_t dbs = {node->redis_dbs, node->redis_db_count, node->consistent_dbs};
-    const uint32_t held = cake_redis_held_dbs(node->redis);
-    uint32_t served = 0;
-    json_t *hidden = json_array();
+    const redis_modes_t *modes = node->redis_modes;
+    databases_t dbs = {modes->dbs, modes->db_count, modes->consistent_dbs};
     if (dbs.count > 0)
         (void)find_keys(&dbs, node->data_dir, node->store);
-    add_registers(&dbs, node->modes, held);
+    add_unconverted(&dbs, node->modes, held);
+    return dbs;
+}
+
+/* The keys of a held database may have expired since the start. */
+const char *record_awaited_mode(const http_options_t *node, unsigned db)
+{
+    const uint32_t held = cake_redis_held_dbs(node->redis);
+    if ((held >> db & 1) == 0)
+        return record_stored_mode(node->modes, db);
+    const databases_t dbs = examine_running(node, held);
+    return ((dbs.were_strong & ~dbs.with_records) >> db & 1) != 0 ? "strong" : "data";
+}
+
+json_t *record_report(const http_options_t *node, bool is_converting)
+{
+    const uint32_t held = cake_redis_held_dbs(node->redis);
+    const databases_t dbs = examine_running(node, held);
+    uint32_t served = 0;
+    json_t *hidden = json_array();
     for (size_t i = 0; i < dbs.count; i++) {
         char advice[ADVICE_MAX];
         const unsigned db = dbs.list[i].number;

@@ -2,7 +2,10 @@
  *
  * The files "consistent" and "strong" of the data directory list the databases whose keys are in that mode. The keys of
  * the modes data and cache need no file, because the store counts them. Version 0.3.0 had no file
- * "strong", and no file lists the keys under --redis-strong, so a node also looks into its copy of the registers. */
+ * "strong", and no file lists the keys under --redis-strong, so a node also looks into its copy of the registers.
+ *
+ * While `datacake config` makes a database consistent, the cluster's settings also store the old mode. Every node then
+ * holds the database until the keys have arrived, even if that node has none of them. */
 #ifndef DATACAKE_APP_CONVERSION_RECORD_H
 #define DATACAKE_APP_CONVERSION_RECORD_H
 
@@ -29,10 +32,24 @@ typedef struct mode_record {
     /* This member counts CHANGE_DELETING_SOURCE. A backup copies the modes one after the other, so the moved keys can
      * be missing from both copies if the number changes meanwhile. */
     atomic_uint deletions;
+    /* Bit N is set while the settings store data, or strong, as the old mode of database N. */
+    _Atomic uint32_t stored_data, stored_strong;
 } mode_record_t;
 
 /* Looks for strong keys before the registers open their backend. Returns 0 or an error of the backend. */
 int record_find_registers(mode_record_t *record, cake_storage_t *storage, const redis_flags_t *redis);
+
+/* Adds the old mode of a database to the stored values, or removes it if `mode` is NULL. Returns false if there is no
+ * memory. */
+bool record_store_mode(json_t *values, unsigned db, const char *mode);
+void record_read_stored_modes(mode_record_t *record, const json_t *values);
+/* Returns the old mode that the settings store, or NULL. */
+const char *record_stored_mode(const mode_record_t *record, unsigned db);
+/* Returns the mode whose keys the database is waiting for, or NULL. */
+const char *record_awaited_mode(const http_options_t *node, unsigned db);
+/* Ends the hold of those among these databases whose old mode the new values no longer store. A node that has joined
+ * during a conversion may have missed its last step. Returns 0 or a CAKE_E code. */
+int record_release_converted(const http_options_t *node, const json_t *values, uint32_t dbs);
 
 /* Logs the keys that the modes of this start hide, sets redis->held_dbs, and records the modes of the other databases.
  * dir is NULL if the data is in memory. Returns 0, or prints an error and returns the exit status. */

@@ -151,14 +151,6 @@ static void check_settings_of(const survey_t *survey, const survey_node_t *node,
                                      : ", or use its value again with: datacake config unset ",
                          is_password ? "" : text);
     }
-    json_array_foreach(json_object_get(section, "needs_restart"), i, name)
-    {
-        const node_set_t nodes = find_nodes_listing(survey, "needs_restart", name);
-        if (nodes.ids[0] == id && json_is_string(name))
-            findings_add(findings, "setting_needs_restart", SEVERITY_WARNING, nodes,
-                         "The setting %s has changed since the start of %s.\nRestart the nodes, one at a time.",
-                         json_string_value(name), phrase_nodes(&nodes).text);
-    }
     if (is_so(section, "has_problem"))
         findings_add(findings, "settings_not_applied", SEVERITY_WARNING, node_set_of(id),
                      "Node %u does not follow the settings of the cluster.\n"

@@ -20,31 +20,28 @@ static json_t *setting_from_text(text_t *text)
     return setting;
 }
 
-static void describe_database(text_t *text, const cake_redis_db_t *db, bool is_consistent, bool has_wildcard)
+static void describe_database(text_t *text, const redis_modes_t *modes, const cake_redis_db_t *db, bool has_wildcard)
 {
     char default_keyspace[16];
     snprintf(default_keyspace, sizeof default_keyspace, "redis-%u", db->number);
     const bool has_own_keyspace = strcmp(db->keyspace, default_keyspace) != 0;
-    if (has_wildcard && is_consistent && !has_own_keyspace)
+    if (has_wildcard && redis_modes_is_consistent(modes, db) && !has_own_keyspace)
         return;
-    const char *local_mode = db->is_cache ? "cache" : "data", *mode = db->is_strong ? "strong" : local_mode;
-    text_printf(text, "%s%u=%s", text->len == 0 ? "" : " ", db->number, is_consistent ? "consistent" : mode);
+    text_printf(text, "%s%u=%s", text->len == 0 ? "" : " ", db->number, redis_modes_name(modes, db));
     if (has_own_keyspace)
         text_printf(text, ",keyspace=%s", db->keyspace);
     if (db->level != CAKE_NONE)
         text_printf(text, ",level=%s", cake_consistency_name(db->level));
 }
 
-static json_t *describe_databases(const redis_flags_t *redis)
+static json_t *describe_databases(const redis_modes_t *modes)
 {
-    const bool has_wildcard = redis->db_count == CAKE_REDIS_DBS_MAX && redis->consistent_dbs != 0;
+    const bool has_wildcard = modes->db_count == CAKE_REDIS_DBS_MAX && modes->consistent_dbs != 0;
     text_t text = TEXT_INIT(0);
     text_add(&text, has_wildcard ? "*=consistent" : "");
     for (unsigned number = 0; number < CAKE_REDIS_DBS_MAX; number++) {
-        for (size_t i = 0; i < redis->db_count; i++) {
-            if (redis->dbs[i].number == number)
-                describe_database(&text, &redis->dbs[i], (redis->consistent_dbs >> number & 1) != 0, has_wildcard);
-        }
+        if (redis_modes_find(modes, number) != NULL)
+            describe_database(&text, modes, redis_modes_find(modes, number), has_wildcard);
     }
     return setting_from_text(&text);
 }
@@ -64,10 +61,9 @@ static int compare_strings(const void *left, const void *right)
     return strcmp(*(const char *const *)left, *(const char *const *)right);
 }
 
-/* Stores the distinct values of a repeatable flag in sorted order, and returns their number. */
-static size_t sort_values(const args_t *args, const char *flag, const char *values[ARGS_VALUES_MAX])
+/* Sorts the values, removes the repeated ones, and returns the number of the others. */
+static size_t sort_values(const char **values, size_t count)
 {
-    const size_t count = args_values(args, flag, values, ARGS_VALUES_MAX);
     size_t distinct = 0;
     qsort((void *)values, count, sizeof *values, compare_strings);
     for (size_t i = 0; i < count; i++) {
@@ -77,10 +73,11 @@ static size_t sort_values(const args_t *args, const char *flag, const char *valu
     return distinct;
 }
 
-static json_t *describe_prefixes(const args_t *args)
+static json_t *describe_prefixes(const redis_modes_t *modes)
 {
-    const char *prefixes[ARGS_VALUES_MAX];
-    const size_t count = sort_values(args, "redis-strong", prefixes);
+    const char *prefixes[REDIS_PREFIXES_MAX];
+    memcpy((void *)prefixes, (const void *)modes->prefixes, sizeof prefixes);
+    const size_t count = sort_values(prefixes, modes->prefix_count);
     text_t text = TEXT_INIT(0);
     for (size_t i = 0; i < count; i++)
         text_printf(&text, "%s%s", i == 0 ? "" : " ", prefixes[i]);
@@ -96,10 +93,10 @@ static json_t *describe_settings(const configuration_source_t *source)
         source->has_manual_acceptors ? "manual" : "auto", "--users", source->redis->users != NULL ? "set" : "not set",
         "--http-token", args_has(args, "http-token") ? "set" : "not set");
     if (redis_is_enabled(redis)) {
-        json_object_set_new(settings, "--redis-db", describe_databases(redis));
-        json_object_set_new(settings, "--redis-strong", describe_prefixes(args));
+        json_object_set_new(settings, "--redis-db", describe_databases(source->modes));
+        json_object_set_new(settings, "--redis-strong", describe_prefixes(source->modes));
     }
-    if (redis->consistent_dbs != 0) {
+    if (source->modes->consistent_dbs != 0) {
         json_object_set_new(settings, "--redis-db N=consistent,sharded", describe_sharded_databases(redis));
         json_object_set_new(settings, "--redis-replicas",
                             redis->replicas == 0 ? json_string(args_setting(args, "redis-replicas"))
@@ -140,7 +137,7 @@ static json_t *describe_ports(const configuration_source_t *source)
 json_t *configuration_describe(const configuration_source_t *source)
 {
     const char *seeds[ARGS_VALUES_MAX], *own_address = args_value(source->args, "public", source->listen_address);
-    const size_t seed_count = sort_values(source->args, "seed", seeds);
+    const size_t seed_count = sort_values(seeds, args_values(source->args, "seed", seeds, ARGS_VALUES_MAX));
     int other_seeds = 0;
     for (size_t i = 0; i < seed_count; i++)
         other_seeds += strcmp(seeds[i], own_address) != 0;

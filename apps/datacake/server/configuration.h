@@ -9,12 +9,14 @@
 #ifndef DATACAKE_APP_SERVER_CONFIGURATION_H
 #define DATACAKE_APP_SERVER_CONFIGURATION_H
 
+#include "server/options/redis_modes.h"
 #include "server/redis.h"
 
 /* This struct holds the values that the server has derived from its flags. */
 typedef struct configuration_source {
     const args_t *args;
     const redis_flags_t *redis;
+    const redis_modes_t *modes;
     /* These are the addresses on which the node listens. */
     const char *listen_address, *http_address;
     uint64_t max_value_mib;

@@ -88,7 +88,7 @@ int groups_open(const groups_setup_t *setup, cake_groups_t **groups)
     cake_groups_options_t options = CAKE_GROUPS_OPTIONS_INIT;
     options.registers = setup->registers;
     options.machines = machines;
-    options.machine_count = setup->has_databases ? sizeof machines / sizeof machines[0] : 0;
+    options.machine_count = setup->has_redis_port ? sizeof machines / sizeof machines[0] : 0;
     options.diverged_dir = setup->dir == NULL ? NULL : setup->diverged_dir;
     options.machine_name = setup->machine_name;
     int status = 0;

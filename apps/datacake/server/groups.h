@@ -22,7 +22,9 @@ typedef struct groups_setup {
     const char *dir;
     /* A replica that differs keeps its data here, unless dir is NULL. The string must outlive the groups. */
     const char *diverged_dir;
-    /* If this member is false, the server only hands the restored groups of programs over to those programs. */
+    /* Without a Redis port, the server only hands the restored groups of programs over to those programs. */
+    bool has_redis_port;
+    /* One of the databases of that port is consistent. */
     bool has_databases;
 } groups_setup_t;
 

@@ -119,7 +119,7 @@ static int read_consistent_flags(const args_t *args, redis_flags_t *out)
     static const char *const flags[] = {"redis-replicas", "redis-maxmemory", "redis-maxmemory-policy"};
     static const char *const policies[] = {"noeviction",      "allkeys-lru",  "volatile-lru", "allkeys-random",
                                            "volatile-random", "volatile-ttl", "allkeys-lfu",  "volatile-lfu"};
-    for (size_t i = 0; i < sizeof(flags) / sizeof(flags[0]) && out->consistent_dbs == 0; i++)
+    for (size_t i = 0; i < sizeof(flags) / sizeof(flags[0]) && out->consistent_dbs == 0 && !out->keeps_groups; i++)
         if (args_has(args, flags[i]))
             return fail(args, EXIT_USAGE, "--%s requires a consistent database, such as --redis-db 0=consistent",
                         flags[i]);
@@ -255,6 +255,7 @@ int redis_read(const args_t *args, redis_flags_t *out)
     out->address = args_value(args, "redis", NULL);
     out->cluster_address = args_value(args, "redis-cluster", NULL);
     out->socket_path = args_value(args, "redis-socket", NULL);
+    out->keeps_groups &= redis_is_enabled(out);
     if (out->socket_path == NULL && args_has(args, "redis-socket-mode"))
         return fail(args, EXIT_USAGE, "--redis-socket-mode requires --redis-socket PATH");
     for (size_t i = 0; i < sizeof(others) / sizeof(others[0]) && !redis_is_enabled(out); i++)
@@ -334,25 +335,44 @@ static int fail_to_open(const args_t *args, const redis_flags_t *flags, log_t *l
                 reason_of(err));
 }
 
+static cake_redis_options_t options_of_modes(const redis_flags_t *flags)
+{
+    cake_redis_options_t options = CAKE_REDIS_OPTIONS_INIT;
+    options.cluster_addr = flags->cluster_address;
+    options.dbs = flags->dbs;
+    options.db_count = flags->db_count;
+    options.registers = flags->registers;
+    options.strong_prefixes = flags->prefixes;
+    options.strong_prefix_count = flags->prefix_count;
+    options.groups = flags->groups;
+    options.consistent_dbs = flags->consistent_dbs;
+    options.sharded_dbs = flags->sharded_dbs;
+    options.held_dbs = flags->held_dbs;
+    options.replicas = (uint32_t)flags->replicas;
+    options.max_memory_bytes = flags->max_memory_mib << 20;
+    options.max_memory_policy = flags->max_memory_policy;
+    return options;
+}
+
+int redis_set_modes(cake_redis_t *redis, const redis_flags_t *flags)
+{
+    const cake_redis_options_t options = options_of_modes(flags);
+    return cake__redis_set_modes(redis, &options);
+}
+
 int redis_open(const args_t *args, redis_flags_t *flags, const cake__redis_extras_t *extras, cake_store_t *store,
                log_t *log, char address[CAKE_ADDR_TEXT_MAX])
 {
-    cake_redis_options_t options = CAKE_REDIS_OPTIONS_INIT;
+    cake_redis_options_t options = options_of_modes(flags);
     cake_addr_t addr;
-    bool needs_registers = flags->prefix_count > 0;
-    for (size_t i = 0; i < flags->db_count; i++)
-        needs_registers |= flags->dbs[i].is_strong;
-    if (needs_registers && flags->registers == NULL)
+    if (redis_has_strong_keys(flags) && flags->registers == NULL)
         return fail(args, EXIT_OTHER,
                     "strong Redis keys require registers, which are disabled on this node; see the log for the reason");
     options.listen_addr = flags->address;
-    options.cluster_addr = flags->cluster_address;
     options.cluster_announce = args_value(args, "redis-cluster-announce", NULL);
     options.unix_socket = flags->socket_path;
     options.unix_socket_mode = flags->socket_mode;
     options.output_buffer_limits = args_value(args, "redis-output-buffer-limit", NULL);
-    options.dbs = flags->dbs;
-    options.db_count = flags->db_count;
     options.max_clients = (uint32_t)flags->max_clients;
     options.client_memory_bytes = flags->client_memory_mib << 20;
     options.max_string_bytes = flags->max_string_mib << 20;
@@ -364,16 +384,6 @@ int redis_open(const args_t *args, redis_flags_t *flags, const cake__redis_extra
     options.key_file = args_value(args, "redis-key", NULL);
     options.events = args_value(args, "redis-events", NULL);
     options.usage = tell_usage;
-    options.registers = flags->registers;
-    options.strong_prefixes = flags->prefixes;
-    options.strong_prefix_count = flags->prefix_count;
-    options.groups = flags->groups;
-    options.consistent_dbs = flags->consistent_dbs;
-    options.sharded_dbs = flags->sharded_dbs;
-    options.held_dbs = flags->held_dbs;
-    options.replicas = (uint32_t)flags->replicas;
-    options.max_memory_bytes = flags->max_memory_mib << 20;
-    options.max_memory_policy = flags->max_memory_policy;
     int err = cake__redis_open_with(store, &options, extras, &flags->redis);
     if (err != 0)
         return fail_to_open(args, flags, log, err);

@@ -16,6 +16,8 @@ int redis_check_socket_is_free(const args_t *args, const redis_flags_t *flags);
 /* 0, or the exit status. address: where it listens, for people */
 int redis_open(const args_t *args, redis_flags_t *flags, const cake__redis_extras_t *extras, cake_store_t *store,
                log_t *log, char address[CAKE_ADDR_TEXT_MAX]);
+/* Gives the open port the databases and the strong prefixes of other flags. Returns 0 or an error. */
+int redis_set_modes(cake_redis_t *redis, const redis_flags_t *flags);
 /* On SIGHUP, when flags->users may be others. Returns true if the port has reloaded its certificate. */
 bool redis_reload(const args_t *args, redis_flags_t *flags, const log_t *log);
 /* Returns how many file descriptors the Redis port needs for max_clients. */

@@ -148,7 +148,7 @@ static int start_node(server_t *server)
     int err = cake_node_start(&config, &server->node);
     security_wipe(&server->security);
     /* Opening the data can take minutes. Until then, the inventory of the groups must not pass over this node. */
-    if (err == 0 && server->redis.consistent_dbs != 0)
+    if (err == 0 && (server->redis.consistent_dbs != 0 || server->redis.keeps_groups))
         err = cake_node_publish(server->node, CAKE_GROUPS_PUBLISHED, "", 1);
     if (err == 0 && server->front->has_password)
         err = cake_node_publish(server->node, HAS_PASSWORD_PUBLISHED, "", 1);
@@ -227,26 +227,6 @@ static int open_registers(server_t *server)
     return 0;
 }
 
-static bool needs_groups(const server_t *server)
-{
-    return server->redis.consistent_dbs != 0 ||
-           (!is_in_memory(server) && cake__datadir_has(server->datadir.path, CAKE__DATADIR_PROGRAMS));
-}
-
-static int open_groups(server_t *server)
-{
-    const groups_setup_t setup = {.args = server->args,
-                                  .has_databases = server->redis.consistent_dbs != 0,
-                                  .machine_name = server->machine_name,
-                                  .log = &server->log,
-                                  .hook = &server->hook,
-                                  .node = server->node,
-                                  .registers = server->registers,
-                                  .dir = is_in_memory(server) ? NULL : server->datadir.path,
-                                  .diverged_dir = server->datadir.diverged_path};
-    return groups_open(&setup, &server->redis.groups);
-}
-
 static int open_http(server_t *server)
 {
     char message[HTTPD_MESSAGE_MAX] = "";
@@ -276,6 +256,7 @@ int server_describe_configuration(server_t *server)
     const configuration_source_t source = {
         .args = server->args,
         .redis = &server->redis,
+        .modes = server->redis_modes,
         .listen_address = args_has(server->args, "public") ? listen : cake_node_address(server->node),
         .http_address = server->http_address,
         .max_value_mib = server->max_value_mib,
@@ -319,11 +300,7 @@ static int start_http(server_t *server)
         .storage_name = server->storage_name,
         .names = server->http_names,
         .redis = server->redis.redis,
-        .redis_dbs = server->redis.dbs,
-        .redis_db_count = server->redis.db_count,
-        .consistent_dbs = server->redis.consistent_dbs,
-        .strong_prefixes = server->redis.prefixes,
-        .strong_prefix_count = server->redis.prefix_count,
+        .redis_modes = server->redis_modes,
         .certificate = server->certificate,
         .on_ready = server_say_ready,
         .arg = server,
@@ -406,6 +383,7 @@ static void stop(server_t *server)
     if (server->env != NULL)
         server->env->ops->close(server->env);
     cake__datadir_close(&server->datadir);
+    redis_modes_free(server->kept_modes);
     server_free_settings(server);
 }
 
@@ -427,7 +405,9 @@ static int serve(server_t *server, const sigset_t *signals)
 {
     log_file_follow(&server->front->log_file, &server->log);
     systemd_notify("EXTEND_TIMEOUT_USEC=%llu", (unsigned long long)START_MAX_S * 1000000);
-    int status = open_http(server);
+    record_read_stored_modes(&server->modes, server->settings.applied.values);
+    server->redis_modes = redis_modes_keep(&server->kept_modes, &server->redis);
+    int status = server->redis_modes == NULL ? fail(server->args, EXIT_OTHER, "out of memory") : open_http(server);
     if (status == 0)
         status = redis_check_socket_is_free(server->args, &server->redis);
     if (status == 0)
@@ -441,8 +421,8 @@ static int serve(server_t *server, const sigset_t *signals)
     if (status == 0)
         status = record_start(server->args, is_in_memory(server) ? NULL : server->datadir.path, server->store,
                               &server->modes, &server->redis, &server->log);
-    if (status == 0 && needs_groups(server))
-        status = open_groups(server);
+    if (status == 0)
+        status = server_open_groups(server, server->args, &server->redis);
     if (status == 0 && redis_is_enabled(&server->redis))
         status = redis_open(server->args, &server->redis, &server->front->redis, server->store, &server->log,
                             server->redis_address);

@@ -1,7 +1,6 @@
 /* serve_cluster.c applies the settings that the cluster stores: first to the flags of the start, and then to the
  * running node. Only the main thread applies them, so they never race with a reload on SIGHUP. */
 #include "common/json_fields.h"
-#include "server/groups.h"
 #include "server/server.h"
 #include "server/settings_file.h"
 
@@ -109,7 +108,7 @@ int server_load_settings(server_t *server)
     if (settings->own != NULL && server_expand_ring(server) != 0)
         return fail(args, EXIT_OTHER, "out of memory");
     status = merged_flags_init(&server->merged, args, settings->applied.values, NULL);
-    server->args = settings->started = &server->merged.args;
+    server->args = &server->merged.args;
     return status;
 }
 
@@ -159,7 +158,8 @@ static server_t *read_candidate(const server_t *server, const json_t *values, ch
     return NULL;
 }
 
-static bool check_values(void *arg, const cluster_setting_t *setting, const json_t *values, char why[ARGS_MESSAGE_MAX])
+static bool check_values(void *arg, const cluster_setting_t *setting, const json_t *values, bool is_preview,
+                         char why[ARGS_MESSAGE_MAX])
 {
     const server_t *server = arg;
     server_t *candidate = read_candidate(server, values, why);
@@ -168,8 +168,8 @@ static bool check_values(void *arg, const cluster_setting_t *setting, const json
         status = backup_schedule_check(candidate->args, is_in_memory(server));
     if (status == 0 && setting->kind == KIND_BACKUP)
         status = backup_schedule_check_directory(candidate->args);
-    if (status == 0 && setting->kind == KIND_DATABASE && !is_in_memory(server))
-        status = groups_check_modes(candidate->args, server->datadir.path, &candidate->redis, &server->log);
+    if (status == 0 && (setting->kind == KIND_DATABASE || setting->kind == KIND_PREFIXES))
+        status = server_check_modes(server, candidate, setting->kind == KIND_DATABASE && !is_preview);
     free_candidate(candidate);
     return status == 0;
 }
@@ -199,7 +199,7 @@ static uint64_t find_lua_time_limit(const server_t *server, const server_t *cand
 static int apply_redis_flags(server_t *server, const server_t *candidate, const json_t *values)
 {
     redis_flags_t *redis = &server->redis;
-    const uint32_t sharded_dbs = candidate->redis.sharded_dbs & redis->consistent_dbs;
+    const uint32_t sharded_dbs = candidate->redis.sharded_dbs;
     const uint64_t lua_limit_ms = find_lua_time_limit(server, candidate, values);
     const cake__redis_limits_t limits = {candidate->max_value_mib << 20, candidate->redis.script_timeout_ms,
                                          lua_limit_ms != server->lua_time_limit_ms ? lua_limit_ms : 0};
@@ -259,7 +259,11 @@ static int apply_revision(server_t *server, stored_settings_t *next)
     const bool knows_password = follow_passwords(&ring, next->values);
     int err = server_save_settings(server, next, &ring);
     server_t *candidate = err == 0 ? read_candidate(server, next->values, problem) : NULL;
-    if (candidate != NULL)
+    if (candidate != NULL && server->redis.redis != NULL)
+        err = server_apply_modes(server, candidate, next->values);
+    if (candidate != NULL && err == CAKE_EINVAL)
+        err = 0;
+    else if (candidate != NULL && err == 0)
         err = apply_flags(server, candidate, next->values, problem);
     free_candidate(candidate);
     if (err == 0 && memcmp(&ring, &settings->ring, sizeof ring) != 0) {
@@ -301,8 +305,6 @@ static void list_warnings(const json_t *description, text_t *lines)
                         "%s is \"%s\" in the cluster, although this node was started with \"%s\"; to use that value, "
                         "run: datacake config unset %s\n",
                         name, value, text_of(setting, "configured"), name);
-        if (is_so(setting, "needs_restart"))
-            text_printf(lines, "%s becomes \"%s\" when this node restarts\n", name, value);
     }
 }
 

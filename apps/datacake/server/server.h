@@ -1,8 +1,8 @@
-/* server.h declares the state of `datacake serve`, which five files share:
+/* server.h declares the state of `datacake serve`, which six files share:
  *
  *   serve_settings.c   reads the flags                      serve.c          opens and closes the parts
  *   serve_cluster.c    applies the settings of the cluster  serve_signals.c  runs until a signal
- *   serve_passwords.c  applies the passwords */
+ *   serve_passwords.c  applies the passwords                serve_modes.c    applies the modes of the databases */
 #ifndef DATACAKE_SERVER_SERVER_H
 #define DATACAKE_SERVER_SERVER_H
 
@@ -67,6 +67,9 @@ typedef struct server {
     security_t security;  /* of the start */
     SSL_CTX *certificate; /* of the start; NULL: plain HTTP */
     redis_flags_t redis;
+    const redis_modes_t *redis_modes; /* The Redis port runs with these modes. Those in `redis` are of the start. */
+    redis_modes_t *kept_modes;
+    bool are_modes_due; /* The latest change of the modes has failed. */
     char redis_address[CAKE_ADDR_TEXT_MAX];
     const char *scheme;        /* http, or https by that certificate */
     uint64_t max_document_mib; /* Only the strings of consistent databases may be larger, up to max_value_mib. */
@@ -89,10 +92,15 @@ int server_load_settings(server_t *server);
 int server_blame_settings(const server_t *server, int status);
 /* Starts to follow the settings of the cluster. */
 int server_open_settings(server_t *server);
+/* Opens the Raft groups if they are not open, and if the node needs them with these flags. */
+int server_open_groups(server_t *server, const args_t *args, const redis_flags_t *redis);
+/* Checks whether the node could run with the modes of a candidate (serve_cluster.c). Its records forbid a mode other
+ * than consistent until the keys have been converted. Any thread may call this function. */
+int server_check_modes(const server_t *server, const server_t *candidate, bool checks_records);
 int server_fail_duplicate(server_t *server);
 int server_run(server_t *server, const sigset_t *signals);
 
-/* The next five functions return 0 or an error. */
+/* The next six functions return 0 or an error. */
 
 /* Derives the cluster keys, the users and the ACL rules from settings.ring. */
 int server_expand_ring(server_t *server);
@@ -102,6 +110,8 @@ int server_apply_ring(server_t *server);
 int server_save_settings(server_t *server, const stored_settings_t *stored, const password_ring_t *ring);
 /* Applies the newest settings if they are due. After an error, they stay due. */
 int server_apply_settings(server_t *server);
+/* Applies the modes of a candidate. After CAKE_EINVAL, the message of the candidate says why the node refuses them. */
+int server_apply_modes(server_t *server, server_t *candidate, const json_t *values);
 /* Renews the description of the flags that the diagnosis compares. */
 int server_describe_configuration(server_t *server);
 

@@ -17,7 +17,8 @@ int cake__cluster_resume_moves(cake_node_t *node, const cake_cluster_operation_t
 int cake__cluster_verify_registers(cake_node_t *node, const cake_cluster_operation_t *operation,
                                    cake_cluster_outcome_fn fn, void *arg);
 
-/* Returns whether this node knows of a pause. The function blocks, unless it runs on the event loop thread. */
-bool cake__cluster_is_paused(cake_node_t *node);
+/* Returns 1 if this node knows of a pause, 0 if it does not, or an error. The function blocks, unless it runs on the
+ * event loop thread. */
+int cake__cluster_is_paused(cake_node_t *node);
 
 #endif

@@ -48,14 +48,13 @@ int cake__cluster_resume_moves(cake_node_t *node, const cake_cluster_operation_t
     return cake__operation_start(node, &action, operation, fn, arg);
 }
 
-/* Returns 1 during a pause, and otherwise 0. */
 static int read_pause(void *node)
 {
     const cake_registers_t *registers = cake__cluster_parts(node).registers;
     return registers != NULL && cake__record(registers)->is_paused;
 }
 
-bool cake__cluster_is_paused(cake_node_t *node)
+int cake__cluster_is_paused(cake_node_t *node)
 {
-    return cake__node_call(node, read_pause, node) == 1;
+    return cake__node_call(node, read_pause, node);
 }

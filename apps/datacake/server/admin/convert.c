@@ -1,8 +1,7 @@
 #include "server/admin/convert.h"
 
-#include "conversion/conversion.h"
-#include "server/admin/collect.h"
 #include "server/admin/diagnosis.h"
+#include "server/admin/mode_change.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -31,29 +30,13 @@ static bool read_query(const request_t *request, conversion_request_t *out)
     return out->old_keys == OLD_KEYS_MERGE || strcmp(old_keys, "discard") == 0;
 }
 
-static int take_survey(void *http, survey_t *survey)
-{
-    return survey_take(http, survey);
-}
-
 /* The conversion continues if its client has gone, because the database rejects commands until the end. */
 static void *run_conversion(void *arg)
 {
     request_t *request = arg;
     http_t *http = request->http;
     convert_job_t *job = request->own;
-    const conversion_request_t *wanted = &job->request;
-    const char *direction = wanted->is_to_consistent ? "from" : "to";
-    log_line(http->options.log, CAKE_LOG_INFO, "converting Redis database %u %s mode %s", wanted->db, direction,
-             wanted->mode);
-    const conversion_host_t host = {&http->options, &http->is_stopping, take_survey, http};
-    job->has_succeeded = conversion_run(&host, wanted, &job->result);
-    if (job->has_succeeded)
-        log_line(http->options.log, CAKE_LOG_INFO, "converted %llu keys of Redis database %u %s mode %s",
-                 (unsigned long long)job->result.copied, wanted->db, direction, wanted->mode);
-    else
-        log_line(http->options.log, CAKE_LOG_WARN, "the conversion of Redis database %u failed: %s", wanted->db,
-                 job->result.problem.message);
+    job->has_succeeded = mode_change_convert(http, &job->request, &job->result);
     atomic_store(&http->options.diagnosis->is_converting, false);
     http_leave(http);
     request_done(&(cake_result_t){.message = ""}, request);

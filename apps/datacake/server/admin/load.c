@@ -127,7 +127,7 @@ static void *change_fences(void *arg)
     const http_options_t *options = &request->http->options;
     int err = 0;
     for (unsigned db = 0; err == 0 && db < CAKE_REDIS_DBS_MAX; db++)
-        err = (options->consistent_dbs >> db & 1) != 0 ? change_fence(job, options->redis, db) : 0;
+        err = (options->redis_modes->consistent_dbs >> db & 1) != 0 ? change_fence(job, options->redis, db) : 0;
     http_leave(request->http);
     request_done(&(cake_result_t){.err = err, .message = job->outcome.message}, request);
     return NULL;

@@ -49,28 +49,21 @@ httpd_next_t info_description(request_t *request)
 
 /* ---- The session ------------------------------------------------------------------------------------------------- */
 
-static const char *database_mode(const http_options_t *options, const cake_redis_db_t *db)
-{
-    if ((options->consistent_dbs >> db->number & 1) != 0)
-        return "consistent";
-    return db->is_strong ? "strong" : db->is_cache ? "cache" : "data";
-}
-
-static json_t *databases_json(const http_options_t *options, const cake_user_t *user)
+static json_t *databases_json(const redis_modes_t *modes, const cake_user_t *user)
 {
     json_t *databases = json_array();
-    for (size_t i = 0; options->redis != NULL && i < options->redis_db_count; i++) {
-        const cake_redis_db_t *db = &options->redis_dbs[i];
+    for (size_t i = 0; i < modes->db_count; i++) {
+        const cake_redis_db_t *db = &modes->dbs[i];
         if (user == NULL || cake_user_has_keyspace(user, db->keyspace))
             json_array_append_new(databases, json_pack("{s:i,s:s,s:s}", "number", (int)db->number, "keyspace",
-                                                       db->keyspace, "mode", database_mode(options, db)));
+                                                       db->keyspace, "mode", redis_modes_name(modes, db)));
     }
     return databases;
 }
 
 httpd_next_t page_get_session(request_t *request)
 {
-    const http_options_t *options = &request->http->options;
+    const redis_modes_t *modes = request->http->options.redis_modes;
     const cake_user_t *user = request->user;
     const unsigned rights = user == NULL ? CAKE_MAY_WRITE | CAKE_MAY_ADMIN : cake_user_rights(user);
     json_t *keyspaces = json_array(), *prefixes = json_array(), *strong_prefixes = json_array();
@@ -78,12 +71,11 @@ httpd_next_t page_get_session(request_t *request)
         json_array_append_new(keyspaces, json_string(cake_user_keyspace(user, i)));
     for (size_t i = 0; user != NULL && cake_user_prefix(user, i).len > 0; i++)
         json_array_append_new(prefixes, bytes_to_json(cake_user_prefix(user, i).data, cake_user_prefix(user, i).len));
-    for (size_t i = 0; i < options->strong_prefix_count; i++)
-        json_array_append_new(strong_prefixes,
-                              bytes_to_json(options->strong_prefixes[i], strlen(options->strong_prefixes[i])));
+    for (size_t i = 0; i < modes->prefix_count; i++)
+        json_array_append_new(strong_prefixes, bytes_to_json(modes->prefixes[i], strlen(modes->prefixes[i])));
     json_t *session =
         json_pack("{s:s*,s:b,s:b,s:o,s:o,s:o,s:o}", "user", user == NULL ? NULL : cake_user_name(user), "write",
                   (rights & CAKE_MAY_WRITE) != 0, "admin", (rights & CAKE_MAY_ADMIN) != 0, "keyspaces", keyspaces,
-                  "prefixes", prefixes, "databases", databases_json(options, user), "strong_prefixes", strong_prefixes);
+                  "prefixes", prefixes, "databases", databases_json(modes, user), "strong_prefixes", strong_prefixes);
     return session == NULL ? request_error(request, CAKE_ENOMEM, NULL) : request_json(request, 200, session, 0);
 }

@@ -149,8 +149,9 @@ static void add_quota(json_t *quotas, const char *flag, uint64_t used, uint64_t 
 
 static bool has_cache_database(const http_options_t *options)
 {
-    for (size_t i = 0; i < options->redis_db_count; i++) {
-        if (options->redis_dbs[i].is_cache)
+    const redis_modes_t *modes = options->redis_modes;
+    for (size_t i = 0; i < modes->db_count; i++) {
+        if (modes->dbs[i].is_cache)
             return true;
     }
     return false;
@@ -179,7 +180,7 @@ static json_t *report_quotas(const http_t *http)
 static json_t *report_settings(const http_options_t *options)
 {
     json_t *description = node_settings_describe(options->settings, options->redis), *setting;
-    json_t *overridden = json_array(), *waiting = json_array(), *stored = json_array();
+    json_t *overridden = json_array(), *stored = json_array();
     bool is_rotating = false;
     size_t i;
     json_array_foreach(json_object_get(description, "settings"), i, setting)
@@ -188,13 +189,10 @@ static json_t *report_settings(const http_options_t *options)
             json_array_append(overridden, json_object_get(setting, "name"));
         if (strcmp(text_of(setting, "source"), "cluster") == 0)
             json_array_append(stored, json_object_get(setting, "name"));
-        if (is_so(setting, "needs_restart"))
-            json_array_append(waiting, json_object_get(setting, "name"));
         is_rotating |= strcmp(text_of(setting, "name"), "previous-" PASSWORD_SETTING) == 0;
     }
-    json_t *report =
-        json_pack("{s:o,s:o,s:o,s:b,s:b}", "stored", stored, "overridden", overridden, "needs_restart", waiting,
-                  "is_rotating", is_rotating, "has_problem", json_object_get(description, "problem") != NULL);
+    json_t *report = json_pack("{s:o,s:o,s:b,s:b}", "stored", stored, "overridden", overridden, "is_rotating",
+                               is_rotating, "has_problem", json_object_get(description, "problem") != NULL);
     json_decref(description);
     return report;
 }

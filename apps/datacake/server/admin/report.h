@@ -18,7 +18,7 @@
  *    "redis": {"is_leaderless": false, "rejects_databases": false},
  *    "backups": {"interval_s": 86400, "age_s": the age of the latest complete scheduled backup,
  *                "has_failed": whether an attempt of this node has failed since then},
- *    "settings": {"overridden": [names], "needs_restart": [names], "is_rotating": false, "has_problem": false},
+ *    "settings": {"overridden": [names], "is_rotating": false, "has_problem": false},
  *    "modes": {"other_dbs": the mask of the databases that are not consistent, "is_converting": false,
  *              "hidden": [{"db": 0, "mode": "data", "advice": "...", "is_held": true}]}}
  *

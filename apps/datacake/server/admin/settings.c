@@ -2,6 +2,7 @@
 
 #include "common/json_fields.h"
 #include "resp/server/for_server.h"
+#include "server/admin/mode_change.h"
 #include "server/admin/settings_change.h"
 
 #include <semaphore.h>
@@ -26,12 +27,14 @@ static void on_redis_reply(int err, cake_slice_t replies, void *arg)
     sem_post(&call->is_done);
 }
 
-/* Runs a command in a consistent database, and waits for its reply. */
-static void call_redis(const http_options_t *options, const cake_slice_t *words, size_t count, redis_call_t *call)
+/* Runs a command in a consistent database, and waits for its reply. Returns false if the node has no such database. */
+static bool call_redis(const http_options_t *options, const cake_slice_t *words, size_t count, redis_call_t *call)
 {
+    const uint32_t dbs = options->redis_modes->consistent_dbs;
+    if (dbs == 0)
+        return false;
     const cake_redis_command_t command = {words, count};
-    const cake_redis_batch_t batch = {sizeof batch, (unsigned)__builtin_ctz(options->consistent_dbs), NULL, &command,
-                                      1};
+    const cake_redis_batch_t batch = {sizeof batch, (unsigned)__builtin_ctz(dbs), NULL, &command, 1};
     *call = (redis_call_t){0};
     sem_init(&call->is_done, 0, 0);
     const int err = cake_redis_run_async(options->redis, &batch, on_redis_reply, call);
@@ -39,20 +42,20 @@ static void call_redis(const http_options_t *options, const cake_slice_t *words,
         continue;
     sem_destroy(&call->is_done);
     call->err = err != 0 ? err : call->err;
+    return true;
 }
 
 static int change_dataset(const http_options_t *options, const char *name, const char *value,
                           char why[ARGS_MESSAGE_MAX])
 {
     redis_call_t call;
-    if (options->consistent_dbs == 0) {
-        (void)snprintf(why, ARGS_MESSAGE_MAX, "%s belongs to the consistent databases, and this node has none", name);
-        return CAKE_ECONFLICT;
-    }
     const cake_slice_t words[] = {cake_slice_str("CONFIG"), cake_slice_str("SET"),
                                   cake_slice_str(value != NULL ? name : CAKE__REDIS_UNSET),
                                   cake_slice_str(value != NULL ? value : name)};
-    call_redis(options, words, 4, &call);
+    if (!call_redis(options, words, 4, &call)) {
+        (void)snprintf(why, ARGS_MESSAGE_MAX, "%s belongs to the consistent databases, and this node has none", name);
+        return CAKE_ECONFLICT;
+    }
     if (call.err != 0 || call.line[0] == '+')
         return call.err;
     const char *reason = strstr(call.line, ") - ");
@@ -65,18 +68,31 @@ static void refresh_dataset(const http_options_t *options)
 {
     const cake_slice_t words[] = {cake_slice_str("INFO"), cake_slice_str("memory")};
     redis_call_t call;
-    if (options->consistent_dbs != 0)
-        call_redis(options, words, 2, &call);
+    (void)call_redis(options, words, 2, &call);
 }
 
 /* ---- The routes -------------------------------------------------------------------------------------------------- */
 
-static int change_setting(request_t *request, char why[ARGS_MESSAGE_MAX])
+static int change_value(http_t *http, const cluster_setting_t *setting, const char *value, int64_t *moved_keys,
+                        char why[ARGS_MESSAGE_MAX])
+{
+    switch (setting->kind) {
+    case KIND_DATASET:
+        return change_dataset(&http->options, setting->name, value, why);
+    case KIND_DATABASE:
+        return mode_change_run(http, setting, value, moved_keys, why);
+    case KIND_PREFIXES:
+        return mode_change_set_prefixes(http, setting, value, why);
+    default:
+        return settings_change(http, setting, value, why);
+    }
+}
+
+static int change_setting(request_t *request, int64_t *moved_keys, char why[ARGS_MESSAGE_MAX])
 {
     const cluster_setting_t *setting = cluster_setting_find(request->keyspace);
     const char *value = request->method == METHOD_DELETE ? NULL : request->body.len == 0 ? "" : request->body.data;
-    const int err = setting->kind == KIND_DATASET ? change_dataset(&request->http->options, setting->name, value, why)
-                                                  : settings_change(request->http, setting, value, why);
+    const int err = change_value(request->http, setting, value, moved_keys, why);
     const bool shows_value = value != NULL && setting->kind == KIND_DATASET; /* Each node logs the other values. */
     if (err == 0)
         log_line(request->http->options.log, CAKE_LOG_INFO, "%s has %s the setting %s%s%s",
@@ -106,13 +122,16 @@ static void *run_request(void *arg)
     request_t *request = arg;
     http_t *http = request->http;
     char why[ARGS_MESSAGE_MAX] = "";
-    int err = request->method == METHOD_GET ? 0 : change_setting(request, why);
+    int64_t moved_keys = -1;
+    int err = request->method == METHOD_GET ? 0 : change_setting(request, &moved_keys, why);
     if (err == 0) {
         refresh_dataset(&http->options);
         request->own = node_settings_describe(http->options.settings, http->options.redis);
         const bool is_admin = request->user == NULL || (cake_user_rights(request->user) & CAKE_MAY_ADMIN) != 0;
         err = request->own != NULL && (is_admin || hide_location(request->own)) ? 0 : CAKE_ENOMEM;
     }
+    if (err == 0 && moved_keys >= 0)
+        (void)json_object_set_new(request->own, "moved_keys", json_integer(moved_keys));
     atomic_fetch_sub(&http->settings_jobs, 1);
     http_leave(http);
     request_done(&(cake_result_t){.err = err, .message = why}, request);

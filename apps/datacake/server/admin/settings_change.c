@@ -2,6 +2,7 @@
 
 #include "backup/catalog.h"
 #include "common/json_fields.h"
+#include "conversion/record.h"
 #include "server/admin/collect.h"
 
 #include <assert.h>
@@ -16,9 +17,10 @@ typedef struct {
     const char *value;
     char *why;
     uint64_t deadline_ms;
-    credential_t credential;  /* The credential belongs to a new password. */
-    stored_settings_t stored; /* These are the newest values, which the change edits. */
-    bool has_next_step;       /* The end of a rotation needs two writes. */
+    const database_step_t *step; /* The pointer may be NULL. */
+    credential_t credential;     /* The credential belongs to a new password. */
+    stored_settings_t stored;    /* These are the newest values, which the change edits. */
+    bool has_next_step;          /* The end of a rotation needs two writes. */
 } change_t;
 
 static int refuse(const change_t *change, int err, const char *format, ...) __attribute__((format(printf, 3, 4)));
@@ -110,10 +112,24 @@ static int note_backup_owner(const change_t *change)
     return json_object_set_new(change->stored.values, BACKUP_OWNER, json_string(uuid)) == 0 ? 0 : CAKE_ENOMEM;
 }
 
+static bool note_step(const change_t *change)
+{
+    json_t *values = change->stored.values;
+    return record_store_mode(values, cluster_setting_db(change->setting), change->step->old_mode) &&
+           (!change->step->keeps_groups || json_object_set_new(values, KEEPS_GROUPS, json_string("yes")) == 0);
+}
+
+static bool is_preview(const change_t *change)
+{
+    return change->step != NULL && change->step->is_preview;
+}
+
 static int edit_values(change_t *change)
 {
     if (change->setting->flag == NULL)
         return edit_passwords(change);
+    if (change->step != NULL && !note_step(change))
+        return CAKE_ENOMEM;
     const int err = strcmp(change->setting->name, "backup-to") == 0 ? note_backup_owner(change) : 0;
     if (err != 0)
         return err;
@@ -138,7 +154,7 @@ json_t *settings_serve_check(http_t *http, const json_t *body)
     const uint64_t revision = node_settings_read_ring(settings, &ring);
     bool is_fit = false;
     if (setting != NULL && setting->flag != NULL) {
-        is_fit = settings->check(settings->arg, setting, values, why);
+        is_fit = settings->check(settings->arg, setting, values, is_so(body, "is_preview"), why);
     } else if (setting != NULL && settings->has_fixed_password) {
         (void)snprintf(why, sizeof why,
                        "its aclfile or user line gives the user default a password; replace that password with nopass, "
@@ -183,7 +199,8 @@ static int judge_node(const change_t *change, const survey_node_t *node)
 
 static int check_nodes(change_t *change)
 {
-    json_t *body = json_pack("{s:s,s:O}", "name", change->setting->name, "values", change->stored.values);
+    json_t *body = json_pack("{s:s,s:O,s:b}", "name", change->setting->name, "values", change->stored.values,
+                             "is_preview", is_preview(change));
     int err = body == NULL ? CAKE_ENOMEM : CAKE_EBUSY;
     for (bool is_first = true; err == CAKE_EBUSY && (is_first || !is_late(change)); is_first = false) {
         survey_t survey;
@@ -290,7 +307,7 @@ static int attempt_change(change_t *change, json_t *expected, bool *must_repeat)
     err = json_array_append(expected, current) == 0 ? edit_values(change) : CAKE_ENOMEM;
     if (err == 0)
         err = check_nodes(change);
-    if (err != 0)
+    if (err != 0 || is_preview(change))
         return err;
     err = write_values(change);
     if (err == 0 && change->has_next_step)
@@ -301,10 +318,16 @@ static int attempt_change(change_t *change, json_t *expected, bool *must_repeat)
 
 int settings_change(http_t *http, const cluster_setting_t *setting, const char *value, char why[ARGS_MESSAGE_MAX])
 {
+    return settings_change_database(http, setting, value, NULL, why);
+}
+
+int settings_change_database(http_t *http, const cluster_setting_t *setting, const char *value,
+                             const database_step_t *step, char why[ARGS_MESSAGE_MAX])
+{
     assert(setting->kind != KIND_DATASET);
-    change_t change = {http, setting, value, why, monotonic_ms() + PATIENCE_MS};
-    json_t *expected = json_array();
-    int err = check_value(&change);
+    change_t change = {http, setting, value, why, monotonic_ms() + PATIENCE_MS, step};
+    json_t *expected = step == NULL ? json_array() : json_pack("[O?]", step->expected);
+    int err = expected == NULL ? CAKE_ENOMEM : check_value(&change);
     for (bool must_repeat = err == 0; must_repeat;) {
         why[0] = '\0';
         err = attempt_change(&change, expected, &must_repeat);

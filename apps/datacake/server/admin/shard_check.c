@@ -130,7 +130,7 @@ httpd_next_t shard_check_start(request_t *request)
     if (db_text == NULL || parse_number(db_text, 0, CAKE_REDIS_DBS_MAX - 1, &db) != 0 ||
         (seconds_text != NULL && parse_number(seconds_text, 1, CAKE_REDIS_SHARD_CHECK_MAX_MS / 1000, &seconds) != 0))
         return request_error(request, CAKE_EINVAL, "the query must have db=0 to 15, and may have seconds=1 to 86400");
-    if ((request->http->options.consistent_dbs >> db & 1) == 0) {
+    if ((request->http->options.redis_modes->consistent_dbs >> db & 1) == 0) {
         request_refuse(request, 409, "conflict",
                        "database %u is not consistent on this node, and only a consistent database can be sharded; "
                        "see: datacake help convert",

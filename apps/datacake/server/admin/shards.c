@@ -59,11 +59,14 @@ static void describe_layout(const cake_redis_layout_t *layout, void *out)
 json_t *shards_describe(const http_options_t *options)
 {
     json_t *result = NULL;
+    const int is_paused = cake__cluster_is_paused(options->node);
+    if (is_paused < 0)
+        return NULL;
     if (options->redis == NULL)
         describe_layout(&(cake_redis_layout_t){0}, (void *)&result);
     else
         (void)cake_redis_get_layout(options->redis, describe_layout, (void *)&result);
-    if (cake__cluster_is_paused(options->node)) {
+    if (is_paused) {
         json_object_set_new(result, "paused", json_true());
         json_object_set_new(result, "all_data", json_true());
     }
@@ -140,7 +143,7 @@ static httpd_next_t set_paused(request_t *request, bool is_paused)
         return change_record(request, is_paused);
     const int err = request->answer.err;
     const bool is_record = request->number == STAGE_RECORD;
-    if (is_record && request->http->options.consistent_dbs != 0 && err == (is_paused ? CAKE_EVERSION : 0))
+    if (is_record && request->http->options.redis_modes->consistent_dbs != 0 && err == (is_paused ? CAKE_EVERSION : 0))
         return change_home_group(request, is_paused);
     if (err == 0)
         return request_json(request, 200,

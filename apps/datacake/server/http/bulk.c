@@ -80,15 +80,6 @@ typedef struct bulk {
     char text[16u << 10];
 } bulk_t;
 
-static const cake_redis_db_t *find_redis_db(const request_t *request)
-{
-    const http_options_t *options = &request->http->options;
-    for (size_t i = 0; i < options->redis_db_count; i++)
-        if (strcmp(request->keyspace, options->redis_dbs[i].keyspace) == 0)
-            return &options->redis_dbs[i];
-    return NULL;
-}
-
 void bulk_begin(request_t *request)
 {
     request->wanted = request->announced < BATCH_ROOM / 2 ? 2 * request->announced : BATCH_ROOM;
@@ -96,7 +87,9 @@ void bulk_begin(request_t *request)
     request->own = bulk;
     if (bulk != NULL) {
         bulk->writing.request = request;
-        bulk->db = request->is_consistent ? NULL : find_redis_db(request);
+        bulk->db = request->is_consistent
+                       ? NULL
+                       : redis_modes_find_keyspace(request->http->options.redis_modes, request->keyspace);
         bulk->errors = json_array();
         bulk->plain = plain_new(NULL);
     }
@@ -215,21 +208,12 @@ static const char *check_reserved_key(const request_t *request, bulk_t *bulk)
                  "datacake doctor";
 }
 
-static bool has_strong_prefix(const http_options_t *options, cake_slice_t key)
-{
-    for (size_t i = 0; i < options->strong_prefix_count; i++) {
-        size_t len = strlen(options->strong_prefixes[i]);
-        if (key.len >= len && memcmp(key.data, options->strong_prefixes[i], len) == 0)
-            return true;
-    }
-    return false;
-}
-
 /* Rejects a line that the store would accept, but that clients could not read or that would hide other data. */
 static int check_readable(const request_t *request, bulk_t *bulk, const line_t *line, const char **message)
 {
     bool is_reserved = line->kind == LINE_DOCUMENT && *(const unsigned char *)line->key.data == 0xff;
-    if (bulk->db != NULL && (bulk->db->is_strong || has_strong_prefix(&request->http->options, line->key)))
+    if (bulk->db != NULL &&
+        (bulk->db->is_strong || redis_modes_has_strong_prefix(request->http->options.redis_modes, line->key)))
         *message = "the key is a strong Redis key, which cannot be imported; write it through the Redis port";
     else if (is_reserved && bulk->db != NULL)
         *message = "a Redis string whose key begins with byte FF cannot be imported; write it through the Redis port";

@@ -20,14 +20,14 @@ static bool has_root(const request_t *request, const char *root)
 void consistent_check_keyspace(request_t *request)
 {
     const http_options_t *options = &request->http->options;
-    if (options->consistent_dbs == 0 || has_root(request, "/registers/") || has_root(request, "/locks/") ||
+    const redis_modes_t *modes = options->redis_modes;
+    if (modes->consistent_dbs == 0 || has_root(request, "/registers/") || has_root(request, "/locks/") ||
         has_root(request, "/members/") || has_root(request, "/redis/") || has_root(request, "/ui/"))
         return;
-    for (size_t i = 0; i < options->redis_db_count && !request->is_consistent; i++) {
-        request->db = options->redis_dbs[i].number;
-        request->is_consistent = (options->consistent_dbs >> request->db & 1) != 0 &&
-                                 strcmp(request->keyspace, options->redis_dbs[i].keyspace) == 0;
-    }
+    const cake_redis_db_t *db = redis_modes_find_keyspace(modes, request->keyspace);
+    request->is_consistent = redis_modes_is_consistent(modes, db);
+    if (request->is_consistent)
+        request->db = db->number;
     if (request->is_consistent && !has_root(request, "/consistent/") && request->route->finish != bulk_finish)
         request_refuse(request, 400, "consistent_keyspace",
                        "this keyspace belongs to the consistent Redis database %u; use a Redis client, the HTTP routes "
@@ -42,25 +42,23 @@ void consistent_check_keyspace(request_t *request)
 
 void consistent_refuse_sharding(request_t *request, const char *keyspace)
 {
-    const http_options_t *options = &request->http->options;
-    for (size_t i = 0; i < options->redis_db_count; i++) {
-        const unsigned db = options->redis_dbs[i].number;
-        if ((options->consistent_dbs >> db & 1) != 0 && strcmp(keyspace, options->redis_dbs[i].keyspace) == 0)
-            request_refuse(request, 409, "conflict",
-                           "this keyspace belongs to the consistent Redis database %u; choose another name, or shard "
-                           "that database as datacake help convert describes",
-                           db);
-    }
+    const redis_modes_t *modes = request->http->options.redis_modes;
+    const cake_redis_db_t *db = redis_modes_find_keyspace(modes, keyspace);
+    if (redis_modes_is_consistent(modes, db))
+        request_refuse(request, 409, "conflict",
+                       "this keyspace belongs to the consistent Redis database %u; choose another name, or shard "
+                       "that database as datacake help convert describes",
+                       db->number);
 }
 
 json_t *consistent_list_keyspaces(const request_t *request)
 {
-    const http_options_t *options = &request->http->options;
+    const redis_modes_t *modes = request->http->options.redis_modes;
     json_t *list = json_array();
-    for (size_t i = 0; i < options->redis_db_count; i++) {
-        const char *name = options->redis_dbs[i].keyspace;
-        const unsigned db = options->redis_dbs[i].number;
-        if ((options->consistent_dbs >> db & 1) != 0 &&
+    for (size_t i = 0; i < modes->db_count; i++) {
+        const char *name = modes->dbs[i].keyspace;
+        const unsigned db = modes->dbs[i].number;
+        if ((modes->consistent_dbs >> db & 1) != 0 &&
             (request->user == NULL ||
              cake_user_check(request->user, CAKE_ACCESS_SELECT, name, cake_slice_str("")) == CAKE_PERMITTED))
             json_array_append_new(list, json_pack("{s:s,s:i}", "name", name, "database", (int)db));

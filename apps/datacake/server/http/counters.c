@@ -244,9 +244,8 @@ bool counters_extend_documents(const request_t *request)
     const char *number = request->keyspace + strlen(start);
     if (request->route->collection != COLLECTION_NONE)
         return false;
-    for (size_t i = 0; i < options->redis_db_count; i++)
-        if (strcmp(request->keyspace, options->redis_dbs[i].keyspace) == 0)
-            return true;
+    if (redis_modes_find_keyspace(options->redis_modes, request->keyspace) != NULL)
+        return true;
     return strncmp(request->keyspace, start, strlen(start)) == 0 && *number != 0 &&
            number[strspn(number, "0123456789")] == 0;
 }

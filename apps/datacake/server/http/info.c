@@ -84,7 +84,7 @@ httpd_next_t info_keyspaces(request_t *request)
         return request_error(request, err, NULL);
     }
     json_t *body = json_pack("{s:o}", "keyspaces", list.array);
-    if (request->http->options.consistent_dbs != 0)
+    if (request->http->options.redis_modes->consistent_dbs != 0)
         json_object_set_new(body, "consistent", consistent_list_keyspaces(request));
     return request_json(request, 200, body, 0);
 }

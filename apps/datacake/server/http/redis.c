@@ -114,11 +114,10 @@ static bool select_database(request_t *request)
     const http_options_t *options = &request->http->options;
     uint64_t number = 0;
     const bool is_number = parse_number(request->keyspace, 0, CAKE_REDIS_DBS_MAX - 1, &number) == 0;
-    for (size_t i = 0; options->redis != NULL && is_number && i < options->redis_db_count; i++) {
-        if (options->redis_dbs[i].number != number)
-            continue;
+    const cake_redis_db_t *db = is_number ? redis_modes_find(options->redis_modes, (unsigned)number) : NULL;
+    if (db != NULL) {
         request->db = (unsigned)number;
-        if (request->user != NULL && !cake_user_has_keyspace(request->user, options->redis_dbs[i].keyspace))
+        if (request->user != NULL && !cake_user_has_keyspace(request->user, db->keyspace))
             request_refuse(request, 403, "not_permitted", "user %s may not use database %u",
                            cake_user_name(request->user), request->db);
         return request->refusal == 0;

@@ -14,6 +14,7 @@
 #include "input/token.h"
 #include "common/log.h"
 #include "server/options/node_settings.h"
+#include "server/options/redis_modes.h"
 
 typedef struct http_options {
     const tokens_t *tokens; /* copied; of none, none is asked for */
@@ -21,13 +22,13 @@ typedef struct http_options {
     SSL_CTX *certificate;   /* retained; NULL: plain HTTP */
     cake_node_t *node;
     cake_store_t *store;
-    cake_registers_t *registers; /* NULL: HTTP_NO_REGISTERS */
-    cake_groups_t *groups;       /* This is NULL unless a database is consistent. */
-    const char *data_dir;        /* This is NULL if the data is in memory. The caller keeps the string. */
-    const args_t *args;          /* These are the flags of the server. The caller keeps them. */
-    struct diagnosis *diagnosis; /* This is the state of GET /diagnosis. The caller keeps it. */
-    struct mode_record *modes;   /* This is the record of the modes (conversion/record.h). The caller keeps it. */
-    const struct route *routes;  /* This is the table of server/routes.h. */
+    cake_registers_t *registers;     /* NULL: HTTP_NO_REGISTERS */
+    _Atomic(cake_groups_t *) groups; /* This is NULL until a database is consistent. */
+    const char *data_dir;            /* This is NULL if the data is in memory. The caller keeps the string. */
+    const args_t *args;              /* These are the flags of the server. The caller keeps them. */
+    struct diagnosis *diagnosis;     /* This is the state of GET /diagnosis. The caller keeps it. */
+    struct mode_record *modes;       /* This is the record of the modes (conversion/record.h). The caller keeps it. */
+    const struct route *routes;      /* This is the table of server/routes.h. */
     size_t route_count;
     const log_t *log;
     _Atomic uint64_t max_value_bytes; /* of one document */
@@ -39,11 +40,7 @@ typedef struct http_options {
     node_settings_t *settings; /* The caller keeps the settings. */
     const char *const *names;  /* NULL at the end: HOST or HOST:PORT by which browsers reach it; kept by the caller */
     cake_redis_t *redis;       /* This is NULL if the node has no Redis port. */
-    const cake_redis_db_t *redis_dbs; /* of --redis; the same */
-    size_t redis_db_count;
-    uint32_t consistent_dbs;            /* Bit N is set if database N is consistent. */
-    const char *const *strong_prefixes; /* These are the values of --redis-strong. The caller keeps them. */
-    size_t strong_prefix_count;
+    _Atomic(const redis_modes_t *) redis_modes; /* The modes can change, so read the pointer once. */
     /* This callback runs once, on any thread, before the server first reports that it is ready. */
     void (*on_ready)(void *arg);
     void *arg;

@@ -24,12 +24,20 @@ uint64_t node_settings_read_ring(node_settings_t *settings, password_ring_t *rin
     return revision;
 }
 
+json_t *node_settings_find_stored(node_settings_t *settings, const char *name)
+{
+    pthread_mutex_lock(&settings->lock);
+    json_t *value = json_incref(json_object_get(settings->applied.values, name));
+    pthread_mutex_unlock(&settings->lock);
+    return value;
+}
+
 /* ---- Describing -------------------------------------------------------------------------------------------------- */
 
 typedef struct {
     const char *name, *value;
     const char *configured; /* This node's own configuration has this value, unless the pointer is NULL. */
-    bool is_stored, needs_restart;
+    bool is_stored;
 } description_t;
 
 /* A flag may contain any bytes, whereas a JSON string must be UTF-8. */
@@ -43,27 +51,14 @@ static void add_description(json_t *list, description_t setting)
     const char *source = setting.is_stored ? "cluster" : setting.configured != NULL ? "flag" : "default";
     const bool is_overridden =
         setting.is_stored && setting.configured != NULL && strcmp(setting.configured, setting.value) != 0;
-    json_array_append_new(list,
-                          json_pack("{s:s,s:s,s:s,s:s*,s:o*}", "name", setting.name, "value", as_utf8(setting.value),
-                                    "source", source, "configured", is_overridden ? as_utf8(setting.configured) : NULL,
-                                    "needs_restart", setting.needs_restart ? json_true() : NULL));
+    json_array_append_new(list, json_pack("{s:s,s:s,s:s,s:s*}", "name", setting.name, "value", as_utf8(setting.value),
+                                          "source", source, "configured",
+                                          is_overridden ? as_utf8(setting.configured) : NULL));
 }
 
 static void describe_shared(const cake__redis_shared_t *shared, void *list)
 {
     add_description(list, (description_t){shared->name, shared->value, shared->configured, shared->is_stored});
-}
-
-/* Returns whether two values of a database differ in more than the option "sharded". */
-static bool differs_in_mode(const char *left, const char *right)
-{
-    static const char option[] = ",sharded";
-    for (;; left++, right++) {
-        left += strncmp(left, option, sizeof option - 1) == 0 ? sizeof option - 1 : 0;
-        right += strncmp(right, option, sizeof option - 1) == 0 ? sizeof option - 1 : 0;
-        if (*left != *right || *left == '\0')
-            return *left != *right;
-    }
 }
 
 static const char *string_of(const text_t *text)
@@ -73,18 +68,12 @@ static const char *string_of(const text_t *text)
 
 static void describe_flag(const node_settings_t *settings, const cluster_setting_t *setting, json_t *list)
 {
-    text_t own = TEXT_INIT(0), started = TEXT_INIT(0);
+    text_t own = TEXT_INIT(0);
     const char *stored = json_string_value(json_object_get(settings->applied.values, setting->name));
     const bool has_flag = cluster_setting_read(setting, settings->flags, &own);
     const char *value = stored != NULL ? stored : string_of(&own);
-    (void)cluster_setting_read(setting, settings->started, &started);
-    const bool needs_restart = setting->kind == KIND_DATABASE
-                                   ? differs_in_mode(value, string_of(&started))
-                                   : setting->kind == KIND_AT_START && strcmp(value, string_of(&started)) != 0;
-    add_description(
-        list, (description_t){setting->name, value, has_flag ? string_of(&own) : NULL, stored != NULL, needs_restart});
+    add_description(list, (description_t){setting->name, value, has_flag ? string_of(&own) : NULL, stored != NULL});
     text_free(&own);
-    text_free(&started);
 }
 
 static void describe_passwords(const node_settings_t *settings, json_t *list)

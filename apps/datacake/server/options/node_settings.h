@@ -24,13 +24,14 @@ typedef struct stored_settings {
 
 typedef struct node_settings {
     const args_t *flags;     /* The node was given these flags. */
-    const args_t *started;   /* The node has started with these flags, which include the stored values of that time. */
     const credential_t *own; /* The credential belongs to the node's requirepass, and is NULL without one. */
     bool has_fixed_password; /* The user "default" of the node's ACL rules ignores the ring. */
     bool has_derived_key;    /* The ring provides the cluster keys. */
     cake__cluster_settings_t *replica;
-    /* Returns whether the node could honor the values after a change of one setting. Any thread may call it. */
-    bool (*check)(void *arg, const cluster_setting_t *setting, const json_t *values, char why[ARGS_MESSAGE_MAX]);
+    /* Returns whether the node could honor the values after a change of one setting. A preview assumes that the keys
+     * of a database will have been converted. Any thread may call the function. */
+    bool (*check)(void *arg, const cluster_setting_t *setting, const json_t *values, bool is_preview,
+                  char why[ARGS_MESSAGE_MAX]);
     void *arg;
 
     pthread_mutex_t lock; /* The main thread changes the remaining members while it holds the lock. */
@@ -45,13 +46,16 @@ int stored_settings_decode(cake__settings_copy_t copy, void *stored);
 /* Copies the node's ring, and returns the revision that the node has applied. */
 uint64_t node_settings_read_ring(node_settings_t *settings, password_ring_t *ring);
 
+/* Returns a reference to the value that the node has applied, or NULL if the cluster stores none. */
+json_t *node_settings_find_stored(node_settings_t *settings, const char *name);
+
 /* Returns the settings that apply to this node, or NULL if the process is out of memory. `redis` may be NULL.
  *
  *   {"settings": [{"name": "backup-keep", "value": "30", "source": "cluster", "configured": "7"}, ...],
  *    "problem": "..."}
  *
  * The source is "cluster", "flag" or "default". A setting has "configured" if a stored value overrides another value of
- * this node, and "needs_restart": true if the node still runs with another value. Passwords are never shown. */
+ * this node. Passwords are never shown. */
 json_t *node_settings_describe(node_settings_t *settings, cake_redis_t *redis);
 
 #endif

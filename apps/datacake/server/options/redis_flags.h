@@ -35,11 +35,20 @@ typedef struct redis_flags {
     uint64_t max_string_mib;
     bool trusts_network; /* The port may listen on any address without users. */
     uint32_t held_dbs;   /* Bit N is set if database N awaits `datacake convert` (conversion/record.h). */
+    bool keeps_groups;   /* See KEEPS_GROUPS in setting_table.h. */
 } redis_flags_t;
 
 static inline bool redis_is_enabled(const redis_flags_t *flags)
 {
     return flags->address != NULL || flags->cluster_address != NULL || flags->socket_path != NULL;
+}
+
+static inline bool redis_has_strong_keys(const redis_flags_t *flags)
+{
+    bool has_strong_keys = flags->prefix_count > 0;
+    for (size_t i = 0; i < flags->db_count; i++)
+        has_strong_keys |= flags->dbs[i].is_strong;
+    return has_strong_keys;
 }
 
 #endif

@@ -56,7 +56,7 @@ const flag_t serve_flags[] = {
      .fallback = "noeviction", .kind = KIND_DATASET, .redis_names = {"maxmemory-policy"}},
     {"redis-strong", "PREFIX",
      "Makes the Redis keys that start with PREFIX strong (linearizable) in every database. Repeatable.",
-     .kind = KIND_AT_START},
+     .kind = KIND_PREFIXES},
     {"redis-events", "LETTERS",
      "Enables keyspace notifications on the Redis port. The letters are those of notify-keyspace-events in Redis, for "
      "example Egx. Default: no notifications.",

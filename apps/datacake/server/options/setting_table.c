@@ -3,6 +3,7 @@
 #include <assert.h>
 #include <pthread.h>
 #include <stdio.h>
+#include <stdlib.h>
 
 #include <datacake/redis.h>
 
@@ -64,15 +65,15 @@ bool cluster_setting_applies(const cluster_setting_t *setting, const args_t *arg
 
 /* ---- Reading the flags ------------------------------------------------------------------------------------------- */
 
-/* This is the only setting whose flag repeats. Its value separates the prefixes with spaces. */
-static bool is_list(const cluster_setting_t *setting)
-{
-    return strcmp(setting->name, "redis-strong") == 0;
-}
-
 static const char *database_number(const cluster_setting_t *setting)
 {
     return setting->name + strlen("db.");
+}
+
+unsigned cluster_setting_db(const cluster_setting_t *setting)
+{
+    assert(setting->kind == KIND_DATABASE);
+    return (unsigned)strtoul(database_number(setting), NULL, 10);
 }
 
 /* Returns the mode of a value of --redis-db, or NULL if the value concerns another database. */
@@ -102,9 +103,10 @@ bool cluster_setting_read(const cluster_setting_t *setting, const args_t *args, 
     const size_t count = args_values(args, setting->flag->name, values, ARGS_VALUES_MAX);
     if (setting->kind == KIND_DATABASE)
         return read_database(setting, values, count, out);
-    const char *first = is_list(setting) && count > 0 ? values[0] : args_setting(args, setting->flag->name);
+    const char *first =
+        setting->kind == KIND_PREFIXES && count > 0 ? values[0] : args_setting(args, setting->flag->name);
     text_add(out, first != NULL ? first : "");
-    for (size_t i = 1; i < count && is_list(setting); i++)
+    for (size_t i = 1; i < count && setting->kind == KIND_PREFIXES; i++)
         text_printf(out, " %s", values[i]);
     return count > 0;
 }
@@ -129,7 +131,7 @@ static size_t list_values(merged_flags_t *merged, const cluster_setting_t *setti
                 values[count++] = values[i];
         }
         values[count++] = keep(merged, json_sprintf("%s=%s", database_number(setting), stored));
-    } else if (is_list(setting)) {
+    } else if (setting->kind == KIND_PREFIXES) {
         for (size_t len; count < ARGS_VALUES_MAX && (len = strcspn(stored += strspn(stored, " "), " ")) > 0;
              stored += len)
             values[count++] = keep(merged, json_stringn(stored, len));
@@ -141,7 +143,7 @@ static size_t list_values(merged_flags_t *merged, const cluster_setting_t *setti
 
 int merged_flags_init(merged_flags_t *merged, const args_t *flags, const json_t *stored, char *message)
 {
-    *merged = (merged_flags_t){*flags, json_array()};
+    *merged = (merged_flags_t){*flags, json_array(), json_object_get(stored, KEEPS_GROUPS) != NULL};
     merged->args.message = message;
     CLUSTER_SETTINGS_FOR_EACH(setting)
     {

@@ -10,6 +10,9 @@
 
 #define SETTING_VALUE_MAX 1024u
 #define SETTING_HIDDEN    "(hidden)"
+/* This value is stored once a database has left the mode consistent. The group of those databases still exists, so the
+ * nodes keep hosting it, with or without such a database. */
+#define KEEPS_GROUPS "keeps-groups"
 
 typedef struct cluster_setting {
     char name[32];
@@ -25,6 +28,9 @@ const cluster_setting_t *cluster_settings(void);
 /* Returns NULL if no setting has the name. */
 const cluster_setting_t *cluster_setting_find(const char *name);
 
+/* Returns the number of the database that a setting of KIND_DATABASE describes. */
+unsigned cluster_setting_db(const cluster_setting_t *setting);
+
 /* Returns whether a node with these flags uses a setting that has a flag. The Redis settings need a Redis port. */
 bool cluster_setting_applies(const cluster_setting_t *setting, const args_t *args);
 /* Appends the value that the flags give such a setting. Returns false if the value is a default. */
@@ -34,6 +40,7 @@ bool cluster_setting_read(const cluster_setting_t *setting, const args_t *args, 
 typedef struct merged_flags {
     args_t args;
     json_t *strings; /* This array owns the values that `args` has gained. */
+    bool keeps_groups;
 } merged_flags_t;
 
 /* Reports an error through `fail`, with `message` as args_t.message, and returns the exit status. The result points

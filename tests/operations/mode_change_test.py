@@ -1,0 +1,164 @@
+"""Tests how `datacake config set db.N` changes the mode of a database, with its keys and without a restart."""
+import concurrent.futures
+import contextlib
+import json
+import pathlib
+import sys
+import threading
+
+sys.path += [str(pathlib.Path(__file__).resolve().parents[1] / name) for name in ("", "redis")]
+from convert_test import fill, read_all
+from processes import Cluster, main, refused, wait_for
+from settings_test import change, checks_of, load
+from support.cluster import wait_for_all
+from support.diagnosis import REDIS
+from support.redis_client import Client
+
+FLAGS = (*REDIS, "--drain-s", "0")
+PROBLEMS = {"hidden_keys", "conversion_unfinished", "flags_differ", "database_mode_conflict", "settings_not_applied"}
+
+
+def start(cluster, count, *flags):
+    nodes = cluster.of(count, *FLAGS, *flags)
+    wait_for("the registers", lambda: nodes[0].ask("PUT", "/registers/names/key", "1").status == 200)
+    wait_for_all(nodes)
+    return nodes
+
+
+def connect(node, db):
+    client = Client(node)
+    assert client("SELECT", db) == b"OK"
+    return client
+
+
+def modes_of(nodes, db=0):
+    """Returns the modes with which the nodes run, according to both of their ports."""
+    over_http = {database["mode"] for node in nodes for database in node.ask("GET", "/session").json()["databases"]
+                 if database["number"] == db}
+    lines = [line for node in nodes for line in Client(node)("INFO", "keyspace").decode().split()]
+    return over_http | {line.split("=")[1].split(",")[0] for line in lines if line.startswith(f"datacake_db{db}:")}
+
+
+@contextlib.contextmanager
+def staying_ready(nodes):
+    is_over = threading.Event()
+
+    def watch():
+        while not is_over.wait(0.02):
+            assert [reply.body for node in nodes if (reply := node.ask("GET", "/readyz")).status != 200] == []
+
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        future = pool.submit(watch)
+        try:
+            yield
+        finally:
+            is_over.set()
+        future.result()
+
+
+def test_all_types_move_while_another_database_serves(cluster: Cluster) -> None:
+    first, second, third = nodes = start(cluster, 3, "--redis-strong", "lock:", "--redis-db", "1=data,level=quorum")
+    fill(client := Client(first))
+    expected = read_all(client)
+    with load([connect(node, 1) for node in nodes]), staying_ready(nodes):
+        assert f"Keys moved to the new mode: {len(expected)}." in change(second, "set", "db.0", "consistent")
+        assert modes_of(nodes) == {"consistent"} and read_all(Client(third)) == expected
+        assert Client(first)("DEL", "doomed") == 1
+        del expected[b"doomed"]
+        change(third, "set", "db.0", "cache,keyspace=other")
+        assert modes_of(nodes) == {"cache"} and read_all(Client(first)) == expected
+        assert first.ask("GET", "/kv/other/text").body == b"\0\xff"
+        refused(first.run("config", "set", "db.0", "strong,keyspace=other"), 5, "nothing was changed")
+        assert modes_of(nodes) == {"cache"} and read_all(Client(second)) == expected
+    for node in nodes:
+        assert node.run("wait", "--safe-to-stop").status == 0
+        node.stop()
+        node.start()
+    wait_for("a healthy cluster", lambda: first.run("wait").status == 0 and not checks_of(first) & PROBLEMS)
+    change(first, "set", "db.0", "consistent")
+    nodes.append(cluster.add(*FLAGS, "--redis-strong", "lock:", "--redis-db", "1=data,level=quorum"))
+    wait_for_all(nodes)
+    assert modes_of(nodes) == {"consistent"} and read_all(Client(nodes[-1])) == expected
+
+
+def visit_all_modes(node):
+    change(node, "set", "db.1", "data")
+    assert connect(node, 1)("INCRBY", "count", 7) == 7
+    route = ["cache", "strong", "consistent", "data", "consistent", "cache", "consistent", "strong", "data", "strong",
+             "cache", "data"]
+    for count, mode in enumerate(route, 8):
+        change(node, "set", "db.1", mode)
+        assert modes_of([node], 1) == {mode} and connect(node, 1)("INCR", "count") == count, mode
+    change(node, "unset", "db.1")
+    assert modes_of([node], 1) == set() and "out of range" in str(Client(node)("SELECT", 1))
+    change(node, "set", "db.2", "consistent,sharded")
+    assert connect(node, 2)("XADD", "stream", "1-1", "f", "v") == b"1-1"
+
+
+def test_each_mode_reaches_each_other_one_on_disk(cluster: Cluster) -> None:
+    visit_all_modes(*start(cluster, 1))
+
+
+def test_each_mode_reaches_each_other_one_in_memory(cluster: Cluster) -> None:
+    visit_all_modes(*start(cluster, 1, "--storage", "memory"))
+
+
+def test_a_repeated_command_finishes_or_cancels_an_interrupted_change(cluster: Cluster) -> None:
+    first, second, _ = nodes = start(cluster, 3)
+    pairs = [word for n in range(10000) for word in (f"key:{n}", n)]
+    assert Client(first)("MSET", *pairs) == b"OK"
+    for mode, next_mode in ("consistent", "data"), ("consistent", "consistent"), ("data", "consistent"):
+        conversions = (first.dir / "log").read_text().count("converting Redis database")
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            pool.submit(first.run, "config", "set", "db.0", mode)
+            wait_for("the conversion",
+                     lambda count=conversions: (first.dir / "log").read_text().count("converting Redis database") > count)
+            first.kill()
+        first.start(wait=False)
+        wait_for("the change", lambda mode=next_mode: second.run("config", "set", "db.0", mode).status == 0)
+        wait_for_all(nodes)
+        assert modes_of(nodes) == {next_mode}
+        assert all(Client(node)("MGET", *pairs[::2]) == [b"%d" % n for n in pairs[1::2]] for node in nodes)
+    wait_for("a healthy cluster", lambda: not checks_of(first) & PROBLEMS)
+
+
+def test_a_refused_change_leaves_the_keys_and_the_mode(cluster: Cluster) -> None:
+    first, second, third = nodes = start(cluster, 3, "--redis-db", "1=consistent", "--redis-maxmemory", "1")
+    client = Client(first)
+    assert all(client("SET", f"job:{n}", "x" * 100000) == b"OK" for n in range(30))
+    refused(first.run("config", "set", "db.0", "consistent,level=all"), 2, "does not accept a consistency level")
+    refused(first.run("config", "set", "redis-strong", "lock: job:"), 5, 'would hide the key "job:')
+    assert client("DBSIZE") == 30
+    refused(second.run("config", "set", "db.0", "consistent"), 5, "maxmemory", "nothing was changed")
+    assert modes_of(nodes) == {"data"} and Client(first)("DBSIZE") == 30
+    assert connect(first, 1)("SET", "room", "x" * 500000) == b"OK"
+    assert {"name": "db.0", "value": "data", "source": "default"} in json.loads(change(first, "--json"))["settings"]
+
+    change(first, "set", "redis-strong", "lock:")
+    assert [Client(node)("SET", "lock:a", 1, "NX") for node in nodes] == [b"OK", None, None]
+    refused(second.run("config", "unset", "redis-strong"), 5, 'would hide the key "lock:a"')
+    assert Client(first)("DEL", "lock:a") == 1
+    change(second, "unset", "redis-strong")
+    assert isinstance(Client(third)("SET", "lock:a", 1, "NX"), RuntimeError)
+
+    third.stop()
+    refused(first.run("config", "set", "db.0", "consistent"), 5, "node 3", "nothing was changed")
+    change(first, "set", "db.0", "cache")
+    third.start()
+    wait_for("the mode on the node that was down", lambda: modes_of(nodes) == {"cache"})
+
+
+def test_a_database_enters_and_leaves_a_sharded_keyspace(cluster: Cluster) -> None:
+    first, second = start(cluster, 2, "--storage", "memory", "--max-memory-mib", "64")
+    assert first.run("keyspace", "create", "spread", "--shards", "8", "--replicas", "1").status == 0
+    for count, mode in enumerate(("data", "cache", "cache,level=all", "data"), 1):
+        change(first, "set", "db.1", f"{mode},keyspace=spread")
+        assert [connect(node, 1)("INCR", f"key{n}") for n in range(8) for node in (first, second)] == [
+            2 * count - 1, 2 * count] * 8
+        if count == 2:
+            refused(first.run("config", "set", "db.1", "consistent,keyspace=spread"), 5, "sharded keyspace spread")
+            change(second, "unset", "db.1")
+
+
+if __name__ == "__main__":
+    sys.exit(main(globals()))
