@@ -337,7 +337,7 @@ static int find_obstacle(call_t *call, const cake_registers_t *registers)
     CAKE_LIST_FOR_EACH(link, &transfer->store->peers->all)
     {
         const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        if (waited_ms > ABSENCE_MS && call->step == CAKE__LOAD_PLACE && peer->is_replica && !cake__peer_is_there(peer))
+        if (waited_ms > ABSENCE_MS && call->step != CAKE__LOAD_OPEN && peer->is_replica && !cake__peer_is_there(peer))
             return cake__outcome_say(&transfer->outcome, CAKE_ENOTENOUGHNODES,
                                      "node %u is down, but loading keyspace %s requires all nodes; start that node, or "
                                      "remove it with datacake forget",

@@ -89,8 +89,14 @@ def visit_all_modes(node):
     for count, mode in enumerate(route, 8):
         change(node, "set", "db.1", mode)
         assert modes_of([node], 1) == {mode} and connect(node, 1)("INCR", "count") == count, mode
+    refused(node.run("config", "set", "db.1", "data,keyspace=new"), 5, "would hide the keys", ",keyspace=redis-1")
+    for mode in "strong", "consistent":
+        change(node, "set", "db.1", mode)
+        refused(node.run("config", "unset", "db.1"), 5, "would hide the keys", "datacake drop --db 1")
+    assert connect(node, 1)("DEL", "count") == 1
     change(node, "unset", "db.1")
     assert modes_of([node], 1) == set() and "out of range" in str(Client(node)("SELECT", 1))
+    change(node, "set", "db.1", "data")
     change(node, "set", "db.2", "consistent,sharded")
     assert connect(node, 2)("XADD", "stream", "1-1", "f", "v") == b"1-1"
 
@@ -123,15 +129,17 @@ def test_a_repeated_command_finishes_or_cancels_an_interrupted_change(cluster: C
 
 
 def test_a_refused_change_leaves_the_keys_and_the_mode(cluster: Cluster) -> None:
-    first, second, third = nodes = start(cluster, 3, "--redis-db", "1=consistent", "--redis-maxmemory", "1")
+    first, second, third = nodes = start(cluster, 3, "--redis-db", "1=consistent", "--redis-maxmemory", "1",
+                                         "--redis-maxmemory-policy", "allkeys-lru")
     client = Client(first)
+    assert connect(first, 1)("SET", "cached", 1) == b"OK"
     assert all(client("SET", f"job:{n}", "x" * 100000) == b"OK" for n in range(30))
     refused(first.run("config", "set", "db.0", "consistent,level=all"), 2, "does not accept a consistency level")
     refused(first.run("config", "set", "redis-strong", "lock: job:"), 5, 'would hide the key "job:')
     assert client("DBSIZE") == 30
     refused(second.run("config", "set", "db.0", "consistent"), 5, "maxmemory", "nothing was changed")
     assert modes_of(nodes) == {"data"} and Client(first)("DBSIZE") == 30
-    assert connect(first, 1)("SET", "room", "x" * 500000) == b"OK"
+    assert connect(first, 1)("SET", "room", "x" * 500000) == b"OK" and connect(first, 1)("DBSIZE") == 2
     assert {"name": "db.0", "value": "data", "source": "default"} in json.loads(change(first, "--json"))["settings"]
 
     change(first, "set", "redis-strong", "lock:")
@@ -146,6 +154,32 @@ def test_a_refused_change_leaves_the_keys_and_the_mode(cluster: Cluster) -> None
     change(first, "set", "db.0", "cache")
     third.start()
     wait_for("the mode on the node that was down", lambda: modes_of(nodes) == {"cache"})
+
+
+def test_new_prefixes_hide_no_lock_that_a_client_takes_meanwhile(cluster: Cluster) -> None:
+    first, second = start(cluster, 2, "--redis-db", "0=cache")
+    assert Client(first)("MSET", *(word for n in range(5000) for word in (f"key:{n}", n))) == b"OK"
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        command = pool.submit(first.run, "config", "set", "redis-strong", "lock:")
+        second.wait_log("applied revision")
+        locks = []
+        while not command.done():
+            with contextlib.suppress(OSError, ValueError):
+                name = f"lock:{len(locks)}"
+                locks += [name] if Client(second)("SET", name, 1, "NX") == b"OK" else []
+    assert command.result().status == 0, command.result().err
+    assert all(Client(second)("GET", name) == b"1" for name in locks)
+
+
+def test_a_stored_mode_overrides_the_record_of_a_node_that_has_missed_it(cluster: Cluster) -> None:
+    [node] = start(cluster, 1, "--redis-db", "0=consistent")
+    change(node, "set", "db.0", "data")
+    node.stop()
+    (node.dir / "data/consistent").write_text("0\n")
+    node.start()
+    assert modes_of([node]) == {"data"}
+    node.stop()
+    assert not (node.dir / "data/consistent").exists() or not (node.dir / "data/consistent").read_text()
 
 
 def test_a_database_enters_and_leaves_a_sharded_keyspace(cluster: Cluster) -> None:

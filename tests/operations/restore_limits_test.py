@@ -32,9 +32,9 @@ def test_a_large_collection_is_restored_whole_or_not_at_all(cluster: Cluster) ->
     restore = "restore", backup, "--db", "0"
 
     succeed(node.run("config", "set", "maxmemory", "6mb"))
-    refusal = node.run(*restore, "--replace")
+    refusal = node.run(*restore, "--replace", "--confirm")
     assert refusal.status == 2 and "free below maxmemory" in refusal.err and "nothing was changed" in refusal.err
-    failure = node.run(*restore, "--replace", "--confirm")
+    failure = node.run(*restore, "--replace", "--ignore-maxmemory")
     assert failure.status == 5 and "out of memory" in failure.err and "incomplete:" not in failure.err
     assert client("KEYS", "*") == [b"jobs"] and client("LLEN", "jobs") == 9
 
@@ -46,7 +46,7 @@ def test_a_large_collection_is_restored_whole_or_not_at_all(cluster: Cluster) ->
 
     succeed(node.run("config", "set", "maxmemory-policy", "allkeys-lru"))
     succeed(node.run("config", "set", "maxmemory", "3mb"))
-    failure = node.run(*restore, "--confirm")
+    failure = node.run(*restore, "--ignore-maxmemory")
     assert failure.status == 5 and "evicted" in failure.err and client("KEYS", "*") == [], failure.err
 
 

@@ -64,7 +64,7 @@ const command_t convert_command = {
     .least = 1,
     .most = 1,
     .summary = "change the mode of a Redis database, and keep its keys",
-    .details = "datacake config set db.N MODE changes a mode without a restart, and runs this command itself. If the\n"
+    .details = "A stored mode (see: datacake help config) needs no restart, and moves the keys on its own. If the\n"
                "flags of the nodes select the modes, make database 0 consistent by restarting each node with\n"
                "--redis-db 0=consistent, and then run:\n\n"
                "  datacake convert 0 --from data\n\n"

@@ -343,7 +343,8 @@ int restore_part_run(const args_t *args)
 
 int restore_part_reject_flags(const args_t *args)
 {
-    static const char *const flags[] = {"match", "lost", "as", "replace", "dry-run", "confirm", NULL};
+    static const char *const flags[] = {"match", "lost", "as", "replace", "dry-run", "confirm", "ignore-maxmemory",
+                                        NULL};
     if (!args_has(args, "shards") && flags_reject(args, redis_flags, "without --db or --shards") != 0)
         return EXIT_USAGE;
     return flags_reject(args, flags, "without --db, --keyspace or --registers");

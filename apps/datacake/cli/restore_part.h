@@ -19,7 +19,8 @@
         {"as", "NAME", "Writes to this keyspace instead of the one in --keyspace or --registers."},                    \
         {"replace", NULL, "Overwrites the keys that exist, and loses their changes since the backup."},                \
         {"dry-run", NULL, "Lists every key that the command would write, and changes nothing."},                       \
-        {"confirm", NULL, "Restores a part despite another cluster's UUID, or too little room below maxmemory."},      \
+        {"confirm", NULL, "Restores a part of a backup that has another cluster's UUID."},                             \
+        {"ignore-maxmemory", NULL, "Restores a part that may fail at maxmemory, or may evict other keys."},            \
         {"redis", "URL",                                                                                               \
          "Sets the address of the Redis port for --db and --shards. Default: the Redis port of the node at --http."},  \
         REDIS_LOGIN_FLAGS

@@ -62,8 +62,13 @@ static int await_shards(const args_t *args)
         status = status != 0 ? status : fetch_json(args, "GET", "/groups?prefix=datacake.shard.", &listing);
         const uint64_t now_ms = monotonic_ms();
         unsteady_ms = has_spread(layout, json_object_get(listing, "groups")) ? unsteady_ms : now_ms;
+        const bool is_stuck = is_so(layout, "paused") && number_of(layout, "misplaced_buckets") > 0;
         json_decref(layout);
         json_decref(listing);
+        if (is_stuck)
+            return fail(args, EXIT_OTHER,
+                        "the shards cannot spread over the nodes, because the moves are paused; run datacake shards "
+                        "--resume, and run this command again");
         if (status != 0 || now_ms - unsteady_ms >= STEADY_MS)
             return status;
         if (now_ms - began_ms >= SPREAD_WAIT_MS)

@@ -69,7 +69,7 @@ static bool check_node(const conversion_t *conversion, const survey_node_t *node
     if (modes == NULL)
         return problem_set(conversion->problem, PROBLEM_FATAL,
                            "node %u is not a datacake server of version 0.4.0 or later; upgrade or remove it", id);
-    if (!node->member.is_self && is_so(modes, "is_converting"))
+    if (!node->member.is_self && conversion->attempt == 0 && is_so(modes, "is_converting"))
         return problem_set(conversion->problem, PROBLEM_FATAL,
                            "node %u is running another conversion; wait until it has ended", id);
     const bool is_beginning = conversion->attempt != 0 && conversion->consistent_port.fence == 0;
@@ -114,15 +114,15 @@ static bool is_stopping(void *flag)
 }
 
 /* A sync leaves out a replica that is down, so all nodes must be up before and after it. */
-static bool catch_up(const conversion_t *conversion)
+static bool catch_up(const conversion_t *conversion, bool needs_consistent)
 {
-    if (!visit_nodes(conversion, true, CHANGE_COUNT))
+    if (!visit_nodes(conversion, needs_consistent, CHANGE_COUNT))
         return false;
     const int err = cake_store_sync_cancelable(conversion->node->store, is_stopping, conversion->host->is_stopping);
     if (err != 0)
         return problem_set(conversion->problem, PROBLEM_FATAL, "this node could not catch up with the other nodes: %s",
                            cake_strerror(err));
-    return visit_nodes(conversion, true, CHANGE_COUNT);
+    return visit_nodes(conversion, needs_consistent, CHANGE_COUNT);
 }
 
 /* ---- The fence --------------------------------------------------------------------------------------------------- */
@@ -171,7 +171,9 @@ static bool take_over(conversion_t *conversion)
         return true;
     if (was_strong == conversion->is_strong && (request->is_to_consistent || !was_import))
         return enter_stage(conversion, stage);
-    if (was_strong == conversion->is_strong && stage == STAGE_IMPORTING && request->may_cancel)
+    if (stage == STAGE_CLAIMED && request->may_take_over)
+        return enter_stage(conversion, stage);
+    if (was_strong == conversion->is_strong && stage == STAGE_IMPORTING && request->may_take_over)
         return enter_stage(conversion, STAGE_EXPORTED); /* The other mode still has all keys. */
     conversion->result->is_unfinished = false;
     return problem_set(conversion->problem, PROBLEM_FATAL,
@@ -284,9 +286,12 @@ static bool import_keys(conversion_t *conversion)
         return false;
     if (has_old_keys && ((current_stage(conversion) <= STAGE_CLAIMED && !claim(conversion)) || !copy(conversion)))
         return false;
+    const stage_t last = conversion->request->stays_closed ? STAGE_CLAIMED : STAGE_NONE;
+    if (current_stage(conversion) < last && !enter_stage(conversion, last))
+        return false;
     return visit_nodes(conversion, true, conversion->is_strong ? CHANGE_FROM_REGISTERS : CHANGE_FROM_STORE) &&
            (current_stage(conversion) == STAGE_NONE || enter_stage(conversion, STAGE_IMPORTED)) &&
-           delete_source(conversion, &conversion->other) && enter_stage(conversion, STAGE_NONE);
+           delete_source(conversion, &conversion->other) && enter_stage(conversion, last);
 }
 
 /* ---- Out of the mode consistent ---------------------------------------------------------------------------------- */
@@ -311,7 +316,7 @@ static bool begin_export(conversion_t *conversion)
 
 static bool export_keys(conversion_t *conversion)
 {
-    if (current_stage(conversion) == STAGE_NONE && !begin_export(conversion))
+    if (current_stage(conversion) <= STAGE_CLAIMED && !begin_export(conversion))
         return false;
     if (current_stage(conversion) == STAGE_EXPORTING) {
         if (!delete_keys(&conversion->other))
@@ -367,7 +372,7 @@ static bool run_stages(conversion_t *conversion)
     const bool is_import = conversion->request->is_to_consistent;
     if (!visit_nodes(conversion, is_import, CHANGE_COUNT) || !take_over(conversion))
         return false;
-    if ((is_import || current_stage(conversion) != STAGE_EXPORTED) && !catch_up(conversion))
+    if ((is_import || current_stage(conversion) != STAGE_EXPORTED) && !catch_up(conversion, true))
         return false;
     return open_other_mode(conversion) && (is_import ? import_keys(conversion) : export_keys(conversion));
 }
@@ -402,6 +407,28 @@ static bool check_keyspace(const conversion_t *conversion)
                        db, keyspace_of(conversion));
 }
 
+bool conversion_catch_up(const conversion_host_t *host, problem_t *problem)
+{
+    const conversion_request_t request = {0};
+    conversion_result_t result = {0};
+    const conversion_t conversion = new_conversion(host, &request, &result);
+    const bool has_caught_up = catch_up(&conversion, false);
+    *problem = result.problem;
+    return has_caught_up;
+}
+
+bool conversion_find_key(const conversion_host_t *host, unsigned db, bool *is_found, problem_t *problem)
+{
+    const redis_modes_t *modes = host->node->redis_modes;
+    port_t port = {host->node->redis, db, .is_stopping = host->is_stopping, problem};
+    if (redis_modes_find(modes, db) == NULL)
+        return problem_set(problem, PROBLEM_FATAL, "this node has no database %u", db);
+    const key_source_t source = running_source(modes, host->node->registers, &port);
+    const bool has_searched = find_any_key(&source, is_found);
+    port_free(&port);
+    return has_searched;
+}
+
 bool conversion_check(const conversion_host_t *host, const conversion_request_t *request, problem_t *problem)
 {
     conversion_result_t result = {0};
@@ -424,7 +451,7 @@ bool conversion_find_unfinished(const conversion_host_t *host, unsigned db, unfi
         *out = (unfinished_conversion_t){record_awaited_mode(host->node, db)};
     else
         *out = (unfinished_conversion_t){(conversion.consistent_port.fence & STRONG_BIT) != 0 ? "strong" : "data",
-                                         stage == STAGE_IMPORTING || stage >= STAGE_EXPORTING};
+                                         stage == STAGE_IMPORTING || stage >= STAGE_EXPORTING, stage == STAGE_CLAIMED};
     return has_fence;
 }
 
@@ -434,7 +461,7 @@ bool conversion_run(const conversion_host_t *host, const conversion_request_t *r
     if ((conversion.modes->consistent_dbs >> request->db & 1) == 0)
         return problem_set(&result->problem, PROBLEM_FATAL,
                            "database %u is not consistent on this node; a conversion in either direction requires "
-                           "that all nodes run with --redis-db %u=consistent; datacake config set db.%u MODE makes "
+                           "that all nodes run with --redis-db %u=consistent; datacake config set db.%u MODE performs "
                            "all steps",
                            request->db, request->db, request->db);
     conversion.consistent = (key_source_t){.port = &conversion.consistent_port, .can_scan = true};

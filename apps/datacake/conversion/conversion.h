@@ -31,7 +31,9 @@ typedef struct conversion_request {
     bool is_to_consistent;
     char mode[8]; /* This is the other mode: data, cache or strong. */
     old_keys_t old_keys;
-    bool may_cancel; /* A conversion out of the mode may discard the partial copy of an unfinished one into it. */
+    /* A conversion out of the mode may start at CLAIMED, and may discard the partial copy of IMPORTING. */
+    bool may_take_over;
+    bool stays_closed; /* A conversion into the mode ends at CLAIMED, because one out of the mode follows. */
 } conversion_request_t;
 
 typedef struct conversion_result {
@@ -54,12 +56,19 @@ typedef struct conversion_host {
  * must already report is_converting. */
 bool conversion_run(const conversion_host_t *host, const conversion_request_t *request, conversion_result_t *result);
 
+/* Checks that all nodes are up and run no other conversion, and fetches their writes. Returns false after a problem. */
+bool conversion_catch_up(const conversion_host_t *host, problem_t *problem);
+
+/* Looks for a key of an open database in its current mode. Returns false after a problem. */
+bool conversion_find_key(const conversion_host_t *host, unsigned db, bool *is_found, problem_t *problem);
+
 /* Makes the checks of a conversion that do not need the database to be consistent. Returns false after a problem. */
 bool conversion_check(const conversion_host_t *host, const conversion_request_t *request, problem_t *problem);
 
 typedef struct unfinished_conversion {
     const char *mode;     /* This is the other mode, data or strong. It is NULL if no conversion is unfinished. */
     bool can_end_outside; /* A conversion to that mode can continue or cancel the unfinished one. */
+    bool is_claimed;      /* The fence is at CLAIMED. */
 } unfinished_conversion_t;
 
 /* Examines a consistent database. Returns false after a problem. */

@@ -167,7 +167,7 @@ static bool skip_existing(copy_job_t *job, stored_key_t *keys, size_t count)
 static bool report_difference(const copy_job_t *job, const stored_key_t *key)
 {
     return problem_set(job->target->problem, PROBLEM_FATAL, "the copy of key %s is missing or differs%s",
-                       QUOTED(key->name), job->is_to_consistent ? "; if it was evicted, raise --redis-maxmemory" : "");
+                       QUOTED(key->name), job->is_to_consistent ? "; if it was evicted, raise maxmemory" : "");
 }
 
 static bool verify_page(copy_job_t *job, const stored_key_t *keys, size_t count)

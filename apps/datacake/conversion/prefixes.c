@@ -36,20 +36,27 @@ static bool check_page(void *arg, stored_key_t *keys, size_t count)
     return is_fit;
 }
 
+/* A conversion moves the strong keys that the current prefixes select. */
+static bool check_converted(const conversion_host_t *host, unsigned db, problem_t *problem)
+{
+    unfinished_conversion_t unfinished;
+    return conversion_find_unfinished(host, db, &unfinished, problem) &&
+           (unfinished.mode == NULL ||
+            problem_set(problem, PROBLEM_FATAL,
+                        "database %u has not finished a change of its mode; first run: datacake config set db.%u MODE",
+                        db, db));
+}
+
 bool prefixes_check(const conversion_host_t *host, const char *prefixes, problem_t *problem)
 {
     const redis_modes_t *modes = host->node->redis_modes;
     prefix_search_t search = {modes, prefixes, {host->node->redis, .is_stopping = host->is_stopping, problem}};
-    bool is_fit = true;
+    bool is_fit = conversion_catch_up(host, problem);
     for (const cake_redis_db_t *db = modes->dbs; is_fit && db < modes->dbs + modes->db_count; db++) {
-        const key_source_t source = {.port = &search.port,
-                                     .can_scan = true,
-                                     .registers = host->node->registers,
-                                     .keyspace = db->keyspace,
-                                     .prefixes = modes->prefixes,
-                                     .prefix_count = modes->prefix_count};
         search.port.db = db->number;
-        is_fit = db->is_strong || redis_modes_is_consistent(modes, db) || walk_keys(&source, check_page, &search);
+        const key_source_t source = running_source(modes, host->node->registers, &search.port);
+        is_fit = redis_modes_is_consistent(modes, db) ? check_converted(host, db->number, problem)
+                                                      : db->is_strong || walk_keys(&source, check_page, &search);
     }
     port_free(&search.port);
     return is_fit;

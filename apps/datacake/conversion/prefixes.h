@@ -5,8 +5,8 @@
 
 #include "conversion/conversion.h"
 
-/* Reads the names of all keys in the modes data and cache. Returns false after a problem, or if the new prefixes, which
- * are separated by spaces, would hide a key. */
+/* Reads the names of all keys in the modes data and cache, which requires all nodes. Returns false after a problem, or
+ * if the new prefixes, which are separated by spaces, would hide a key. */
 bool prefixes_check(const conversion_host_t *host, const char *prefixes, problem_t *problem);
 
 #endif

@@ -81,6 +81,16 @@ static redisReply *list_registers(const key_source_t *source, const char *prefix
     return names;
 }
 
+key_source_t running_source(const redis_modes_t *modes, cake_registers_t *registers, port_t *port)
+{
+    static const char *const all_keys[] = {""};
+    const cake_redis_db_t *db = redis_modes_find(modes, port->db);
+    if (db->is_strong)
+        return (key_source_t){port, false, registers, db->keyspace, all_keys, 1};
+    const size_t prefix_count = redis_modes_is_consistent(modes, db) ? 0 : modes->prefix_count;
+    return (key_source_t){port, true, registers, db->keyspace, modes->prefixes, prefix_count};
+}
+
 bool walk_keys(const key_source_t *source, key_page_fn visit, void *arg)
 {
     bool goes_on = !source->can_scan || scan_keys(source->port, visit, arg);

@@ -4,6 +4,7 @@
 
 #include "conversion/port.h"
 #include "redis_client/fingerprint.h"
+#include "server/options/redis_modes.h"
 
 #include <datacake/registers.h>
 
@@ -25,6 +26,9 @@ typedef struct key_source {
     const char *const *prefixes;
     size_t prefix_count;
 } key_source_t;
+
+/* Describes the keys of the port's database, which must be among the modes. */
+key_source_t running_source(const redis_modes_t *modes, cake_registers_t *registers, port_t *port);
 
 /* Receives keys of which only the names are set. The result false ends the walk. */
 typedef bool (*key_page_fn)(void *arg, stored_key_t *keys, size_t count);

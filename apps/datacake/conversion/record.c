@@ -49,6 +49,7 @@ void record_read_stored_modes(mode_record_t *record, const json_t *values)
     }
     record->stored_data = dbs[false];
     record->stored_strong = dbs[true];
+    record->checks_prefixes = json_object_get(values, CHECKS_PREFIXES) != NULL;
 }
 
 const char *record_stored_mode(const mode_record_t *record, unsigned db)
@@ -105,8 +106,8 @@ int record_find_registers(mode_record_t *record, cake_storage_t *storage, const 
     return err;
 }
 
-/* The node's copy of the registers can be outdated, and the settings name an old mode a little longer than necessary, so
- * both count only for the databases in `unconverted`. */
+/* The node's copy of the registers can be outdated, and the settings keep an old mode a little longer than necessary.
+ * Both therefore count only for the databases in `unconverted`. */
 static void add_unconverted(databases_t *dbs, const mode_record_t *record, uint32_t unconverted)
 {
     const uint32_t stored_data = record->stored_data & unconverted, stored_strong = record->stored_strong & unconverted;
@@ -165,6 +166,7 @@ int record_start(const args_t *args, const char *dir, cake_store_t *store, const
         const uint32_t bit = 1u << dbs.list[i].number;
         const char *mode = find_hidden_mode(&dbs, &dbs.list[i], advice);
         strong |= dbs.list[i].is_strong && mode == NULL ? bit : 0;
+        redis->held_dbs |= record->checks_prefixes && !dbs.list[i].is_strong ? bit & ~dbs.consistent : 0;
         if (mode == NULL)
             continue;
         redis->held_dbs |= bit & dbs.consistent & ~were_consistent;
@@ -172,10 +174,10 @@ int record_start(const args_t *args, const char *dir, cake_store_t *store, const
             log_line(log, CAKE_LOG_INFO, "Redis database %u waits for its keys from mode %s", dbs.list[i].number, mode);
         else
             log_line(log, CAKE_LOG_WARN, "Redis database %u %s the keys that it had in mode %s. %s", dbs.list[i].number,
-                     (redis->held_dbs & bit) != 0 ? "rejects commands, because it lacks" : "lacks", mode, advice);
+                     (redis->held_dbs & dbs.consistent & bit) != 0 ? "rejects commands, because it lacks" : "lacks", mode, advice);
     }
     if (err == 0)
-        err = update_file(dir, CAKE__DATADIR_CONSISTENT, dbs.consistent & ~redis->held_dbs, 0);
+        err = update_file(dir, CAKE__DATADIR_CONSISTENT, dbs.consistent & ~redis->held_dbs, redis->stored_dbs & ~dbs.consistent);
     if (err == 0)
         err = update_file(dir, CAKE__DATADIR_STRONG, strong, 0);
     if (err == 0)
@@ -225,7 +227,7 @@ const char *record_awaited_mode(const http_options_t *node, unsigned db)
 
 json_t *record_report(const http_options_t *node, bool is_converting)
 {
-    const uint32_t held = cake_redis_held_dbs(node->redis);
+    const uint32_t held = cake_redis_held_dbs(node->redis) & node->redis_modes->consistent_dbs;
     const databases_t dbs = examine_running(node, held);
     uint32_t served = 0;
     json_t *hidden = json_array();
@@ -234,6 +236,9 @@ json_t *record_report(const http_options_t *node, bool is_converting)
         const unsigned db = dbs.list[i].number;
         const char *mode = find_hidden_mode(&dbs, &dbs.list[i], advice);
         served |= 1u << db;
+        if (mode != NULL && record_stored_mode(node->modes, db) != NULL)
+            snprintf(advice, sizeof advice,
+                     "If datacake config is no longer running, run: datacake config set db.%u MODE", db);
         if (mode == NULL && (held >> db & 1) != 0) { /* The keys have expired since the start. */
             mode = "data";
             snprintf(advice, sizeof advice, "Run datacake convert %u --from data to open the database", db);
@@ -242,6 +247,6 @@ json_t *record_report(const http_options_t *node, bool is_converting)
             json_array_append_new(hidden, json_pack("{s:i,s:s,s:s,s:b}", "db", (int)db, "mode", mode, "advice", advice,
                                                     "is_held", (held >> db & 1) != 0));
     }
-    return json_pack("{s:i,s:b,s:o}", "other_dbs", (int)(served & ~dbs.consistent), "is_converting", is_converting,
+    return json_pack("{s:b,s:i,s:b,s:o}", "checks_prefixes", (bool)node->modes->checks_prefixes, "other_dbs", (int)(served & ~dbs.consistent), "is_converting", is_converting,
                      "hidden", hidden);
 }

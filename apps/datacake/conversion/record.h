@@ -15,6 +15,10 @@
 /* A conversion calls this method on every node. The two bytes of the body are a mode_change_t and the database. */
 #define RECORD_PATH "/datacake.server/record-mode"
 
+/* While the settings store this value, the databases in the modes data and cache are held, so that no client writes a
+ * key whose prefix is about to change (prefixes.h). */
+#define CHECKS_PREFIXES "checks-prefixes"
+
 typedef enum mode_change {
     CHANGE_FROM_STORE,     /* The database is now consistent, and was in mode data or cache. */
     CHANGE_FROM_REGISTERS, /* The database is now consistent, and was in mode strong. */
@@ -34,6 +38,7 @@ typedef struct mode_record {
     atomic_uint deletions;
     /* Bit N is set while the settings store data, or strong, as the old mode of database N. */
     _Atomic uint32_t stored_data, stored_strong;
+    atomic_bool checks_prefixes;
 } mode_record_t;
 
 /* Looks for strong keys before the registers open their backend. Returns 0 or an error of the backend. */
@@ -47,8 +52,8 @@ void record_read_stored_modes(mode_record_t *record, const json_t *values);
 const char *record_stored_mode(const mode_record_t *record, unsigned db);
 /* Returns the mode whose keys the database is waiting for, or NULL. */
 const char *record_awaited_mode(const http_options_t *node, unsigned db);
-/* Ends the hold of those among these databases whose old mode the new values no longer store. A node that has joined
- * during a conversion may have missed its last step. Returns 0 or a CAKE_E code. */
+/* Ends the hold of each database in `dbs` whose old mode the new values no longer store. A node that has joined during
+ * a conversion may have missed its last step. Returns 0 or a CAKE_E code. */
 int record_release_converted(const http_options_t *node, const json_t *values, uint32_t dbs);
 
 /* Logs the keys that the modes of this start hide, sets redis->held_dbs, and records the modes of the other databases.

@@ -142,13 +142,14 @@ static int check_batch(destination_t *destination)
     if (status != 0 || database->size.bytes <= database->room_bytes)
         return status;
     const unsigned long long room_bytes = database->room_bytes;
-    const bool is_confirmed = args_has(destination->args, "confirm");
+    const bool is_confirmed = args_has(destination->args, "ignore-maxmemory");
     database->room_bytes = UINT64_MAX;
     return fail(destination->args, is_confirmed ? 0 : EXIT_USAGE,
                 "%sthe keys have more than the %llu bytes that are free below maxmemory, so the restore may fail or "
                 "evict other keys%s",
                 is_confirmed ? "warning: " : "", room_bytes,
-                is_confirmed ? "" : "; raise the limit with datacake config set maxmemory SIZE, or add --confirm");
+                is_confirmed ? ""
+                             : "; raise the limit with datacake config set maxmemory SIZE, or add --ignore-maxmemory");
 }
 
 static int write_batch(destination_t *destination)

@@ -23,7 +23,7 @@ int groups_check_modes(const args_t *args, const char *dir, const redis_flags_t 
                     err == CAKE_ECORRUPT ? "each line must be a database number from 0 to 15" : strerror(errno));
     for (size_t i = 0; i < redis->db_count; i++) {
         const unsigned number = redis->dbs[i].number;
-        if (((recorded & ~redis->consistent_dbs) >> number & 1) != 0)
+        if (((recorded & ~redis->consistent_dbs & ~redis->stored_dbs) >> number & 1) != 0)
             return fail(args, EXIT_USAGE,
                         "Redis database %u was consistent at an earlier start, and its keys are not visible in another "
                         "mode; start with --redis-db %u=consistent, and run datacake convert %u --to MODE before you "
@@ -31,7 +31,7 @@ int groups_check_modes(const args_t *args, const char *dir, const redis_flags_t 
                         "%s/" CAKE__DATADIR_CONSISTENT,
                         number, number, number, number, dir);
     }
-    if (recorded != 0 && redis->consistent_dbs == 0)
+    if (recorded != 0 && redis->consistent_dbs == 0 && !redis->keeps_groups)
         log_line(log, CAKE_LOG_WARN,
                  "%s contains consistent Redis databases, but no --redis-db flag selects that mode; their data is "
                  "kept, but this node's replica is down",

@@ -168,6 +168,8 @@ static bool check_values(void *arg, const cluster_setting_t *setting, const json
         status = backup_schedule_check(candidate->args, is_in_memory(server));
     if (status == 0 && setting->kind == KIND_BACKUP)
         status = backup_schedule_check_directory(candidate->args);
+    if (status == 0 && setting->kind == KIND_DATABASE) /* The records decide whether the value may be stored. */
+        candidate->redis.stored_dbs &= ~(1u << cluster_setting_db(setting));
     if (status == 0 && (setting->kind == KIND_DATABASE || setting->kind == KIND_PREFIXES))
         status = server_check_modes(server, candidate, setting->kind == KIND_DATABASE && !is_preview);
     free_candidate(candidate);
@@ -199,7 +201,7 @@ static uint64_t find_lua_time_limit(const server_t *server, const server_t *cand
 static int apply_redis_flags(server_t *server, const server_t *candidate, const json_t *values)
 {
     redis_flags_t *redis = &server->redis;
-    const uint32_t sharded_dbs = candidate->redis.sharded_dbs;
+    const uint32_t sharded_dbs = candidate->redis.sharded_dbs & server->redis_modes->consistent_dbs;
     const uint64_t lua_limit_ms = find_lua_time_limit(server, candidate, values);
     const cake__redis_limits_t limits = {candidate->max_value_mib << 20, candidate->redis.script_timeout_ms,
                                          lua_limit_ms != server->lua_time_limit_ms ? lua_limit_ms : 0};
@@ -212,14 +214,17 @@ static int apply_redis_flags(server_t *server, const server_t *candidate, const 
     return err;
 }
 
-static int apply_flags(server_t *server, const server_t *candidate, const json_t *values,
+static int apply_flags(server_t *server, server_t *candidate, const json_t *values,
                        char problem[ARGS_MESSAGE_MAX])
 {
     const cake__cluster_options_t options = {.replace_after_ms = candidate->replace_after_s * 1000,
                                              .max_tombstones = candidate->max_tombstones,
                                              .max_value_bytes = candidate->max_document_mib << 20,
                                              .has_manual_voters = candidate->has_manual_acceptors};
-    int err = cake__cluster_set_options(server->node, options);
+    int err = server->redis.redis == NULL ? 0 : server_apply_modes(server, candidate, values);
+    const bool refuses_modes = err == CAKE_EINVAL;
+    if (err == 0 || refuses_modes)
+        err = cake__cluster_set_options(server->node, options);
     if (err == 0 && server->redis.redis != NULL)
         err = apply_redis_flags(server, candidate, values);
     if (err == 0) {
@@ -229,7 +234,7 @@ static int apply_flags(server_t *server, const server_t *candidate, const json_t
         err = server_describe_configuration(server);
     }
     /* The schedule opens its location for each attempt, so it also runs while the credentials are missing. */
-    if (backup_schedule_check(candidate->args, is_in_memory(server)) == 0)
+    if (!refuses_modes && backup_schedule_check(candidate->args, is_in_memory(server)) == 0)
         problem[0] = '\0';
     if (err == 0 && !is_in_memory(server))
         err = backup_schedule_set(server->http, &candidate->backups, &server->backup_schedule);
@@ -259,11 +264,7 @@ static int apply_revision(server_t *server, stored_settings_t *next)
     const bool knows_password = follow_passwords(&ring, next->values);
     int err = server_save_settings(server, next, &ring);
     server_t *candidate = err == 0 ? read_candidate(server, next->values, problem) : NULL;
-    if (candidate != NULL && server->redis.redis != NULL)
-        err = server_apply_modes(server, candidate, next->values);
-    if (candidate != NULL && err == CAKE_EINVAL)
-        err = 0;
-    else if (candidate != NULL && err == 0)
+    if (candidate != NULL)
         err = apply_flags(server, candidate, next->values, problem);
     free_candidate(candidate);
     if (err == 0 && memcmp(&ring, &settings->ring, sizeof ring) != 0) {

@@ -57,7 +57,8 @@ int server_apply_modes(server_t *server, server_t *candidate, const json_t *valu
     const redis_modes_t *modes = redis_modes_keep(&server->kept_modes, next);
     if (modes == NULL)
         return CAKE_ENOMEM;
-    const bool is_new = modes != server->redis_modes || server->are_modes_due;
+    const bool is_new = modes != server->redis_modes || server->are_modes_due ||
+                        server->modes.checks_prefixes != (json_object_get(values, CHECKS_PREFIXES) != NULL);
     if ((is_new && server_check_modes(server, candidate, true) != 0) ||
         server_open_groups(server, candidate->args, next) != 0)
         return CAKE_EINVAL;

@@ -70,6 +70,7 @@ int server_read_cluster_flags(server_t *server)
     server->max_document_mib = server->max_value_mib < VALUE_MAX_MIB ? server->max_value_mib : VALUE_MAX_MIB;
     server->redis.max_string_mib = server->max_value_mib;
     server->redis.keeps_groups = server->merged.keeps_groups;
+    server->redis.stored_dbs = server->merged.stored_dbs;
     if (server->max_body_mib < server->max_document_mib)
         return fail(args, EXIT_USAGE, "--max-body-mib must be at least --max-value-mib");
     return backup_schedule_read(args, &server->backups) != 0 ? EXIT_USAGE : redis_read(args, &server->redis);

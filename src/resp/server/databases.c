@@ -122,9 +122,11 @@ static bool has_options(const mode_change_t *change, const cake__resp_db_t *db, 
 {
     if (!db->exists || wanted == NULL)
         return !db->exists && wanted == NULL;
+    const uint32_t other_holds = atomic_load(&change->server->modes.held_dbs) ^ change->options->held_dbs;
     const bool has_prefixes =
         db->capabilities.has_dataset || wanted->is_strong ||
-        cake__slice_equal(cake__buf_slice(&change->prefixes), cake__buf_slice(&change->server->strong.prefixes));
+        ((other_holds >> db->number & 1) == 0 &&
+         cake__slice_equal(cake__buf_slice(&change->prefixes), cake__buf_slice(&change->server->strong.prefixes)));
     return has_prefixes && strcmp(db->keys.keyspace, wanted->keyspace) == 0 && db->level == wanted->level &&
            db->merging->is_cache == wanted->is_cache && (db->mode == &cake__strong_mode) == wanted->is_strong &&
            db->capabilities.has_dataset == is_consistent(change->options, wanted);

@@ -391,10 +391,10 @@ static CAKE__NOINLINE void refuse(const cake__resp_server_t *server, const cake_
             reply,
             "MISCONF %s. The command has not run. Start all nodes with the same --redis-db and --redis-strong flags.",
             dispute);
-    else if (is_held)
+    else if (is_held && server->context.dbs[db].capabilities.has_dataset)
         cake__reply_error(reply,
                           "MISCONF database %u is now consistent, but its keys are still stored in the previous mode. "
-                          "The command has not run. To move the keys, run: datacake convert %u --from MODE",
+                          "The command has not run. Unless the keys are being moved, run: datacake convert %u --from MODE",
                           db, db);
     else
         cake__reply_error(reply, "MISCONF database %u is changing its mode. The command has not run. Try again.", db);

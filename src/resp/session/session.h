@@ -110,7 +110,7 @@ typedef struct cake__blocking {
 #define CAKE__CONVERSION_BIT (UINT64_C(1) << 63)
 
 #define CAKE__FENCED_PROBLEM                                                                                           \
-    "is changing its mode, so the command has not run. Finish datacake convert, and restart the nodes if it says so"
+    "is changing its mode, so the command has not run. If datacake convert or config has failed, run that again"
 
 typedef struct cake__session {
     struct cake__resp_context *context;

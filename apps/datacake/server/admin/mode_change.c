@@ -27,6 +27,8 @@ typedef struct db_change {
     json_t *stored;   /* The change has last seen or written this value of the setting. NULL means none. */
     bool can_go_back; /* The database had no unfinished conversion before the change. */
     bool has_changed; /* The database is no longer as the change has found it. */
+    bool has_turn;   /* The change has set is_converting. */
+    bool has_claim;  /* The dataset has all keys, and its fence is at CLAIMED for the conversion that follows. */
     bool has_failed;  /* A conversion has failed, for the reason in `why`. */
     int64_t moved_keys;
     char *why;
@@ -58,11 +60,14 @@ static bool forget_old_mode(http_t *http, unsigned db, problem_t *problem)
     if (record_stored_mode(http->options.modes, db) == NULL)
         return true;
     json_t *stored = node_settings_find_stored(http->options.settings, setting_of(db)->name);
-    const int err = settings_change_database(http, setting_of(db), json_string_value(stored),
-                                             &(database_step_t){.expected = stored}, why);
+    const int err = settings_change_step(http, setting_of(db), json_string_value(stored),
+                                             &(mode_step_t){.expected = stored}, why);
     json_decref(stored);
-    return err == 0 || problem_set(problem, PROBLEM_FATAL, "the keys have moved, but the settings do not say so: %s",
-                                   why[0] != '\0' ? why : cake_strerror(err));
+    if (err != 0)
+        (void)snprintf(problem->message, sizeof problem->message,
+                       "the keys have moved, but the last step of the change has failed: %.500s",
+                       why[0] != '\0' ? why : cake_strerror(err));
+    return err == 0;
 }
 
 bool mode_change_convert(http_t *http, const conversion_request_t *request, conversion_result_t *result)
@@ -134,20 +139,27 @@ static const char *read_effective(const http_t *http, const cluster_setting_t *s
 
 /* ---- Steps ------------------------------------------------------------------------------------------------------- */
 
-static int refuse(db_change_t *change, const problem_t *problem)
+static int refuse(db_change_t *change, const char *reason)
 {
-    (void)snprintf(change->why, ARGS_MESSAGE_MAX, "%.400s", problem->message);
+    (void)snprintf(change->why, ARGS_MESSAGE_MAX, "%.400s", reason);
     change->has_failed = true;
     return CAKE_ECONFLICT;
 }
 
-static int store_value(db_change_t *change, const char *value, database_step_t step)
+/* A node runs one conversion at a time, and the other nodes start none while it reports that. */
+static int take_turn(db_change_t *change)
+{
+    change->has_turn = change->has_turn || !atomic_exchange(&change->http->options.diagnosis->is_converting, true);
+    return change->has_turn ? 0 : refuse(change, "this node has just begun another conversion; try again");
+}
+
+static int store_value(db_change_t *change, const char *value, mode_step_t step)
 {
     json_t *next = value == NULL ? NULL : json_string(value);
     step.expected = change->stored;
     const int err = value != NULL && next == NULL
                         ? CAKE_ENOMEM
-                        : settings_change_database(change->http, change->setting, value, &step, change->why);
+                        : settings_change_step(change->http, change->setting, value, &step, change->why);
     const bool is_stored = err == 0 && !step.is_preview;
     json_decref(is_stored ? change->stored : next);
     change->stored = is_stored ? next : change->stored;
@@ -162,24 +174,28 @@ static int store_consistent(db_change_t *change, const char *keyspace, home_t fr
     const bool is_default = strcmp(keyspace, read_mode(change->db, "").keyspace) == 0;
     (void)snprintf(value, sizeof value, "consistent%s%s", is_default ? "" : KEYSPACE_OPTION,
                    is_default ? "" : keyspace);
-    return store_value(change, value, (database_step_t){.old_mode = mode_of(from)});
+    return store_value(change, value, (mode_step_t){.old_mode = mode_of(from)});
 }
 
 static conversion_request_t request_for(const db_change_t *change, bool is_to_consistent, home_t other)
 {
-    conversion_request_t request = {change->db, is_to_consistent, .may_cancel = true};
+    conversion_request_t request = {change->db, is_to_consistent, .may_take_over = true};
     (void)snprintf(request.mode, sizeof request.mode, "%s", mode_of(other));
     return request;
 }
 
-static int convert(db_change_t *change, bool is_to_consistent, home_t other)
+static int convert(db_change_t *change, conversion_request_t request)
 {
-    const conversion_request_t request = request_for(change, is_to_consistent, other);
     conversion_result_t result = {0};
+    const int err = take_turn(change);
+    if (err != 0)
+        return err;
     const bool has_succeeded = mode_change_convert(change->http, &request, &result);
     change->has_changed |= has_succeeded || result.is_unfinished;
-    change->moved_keys = (int64_t)result.copied;
-    return has_succeeded ? 0 : refuse(change, &result.problem);
+    change->has_claim |= has_succeeded && request.stays_closed;
+    if (change->can_go_back) /* A conversion that continues another one does not count the earlier keys. */
+        change->moved_keys = (int64_t)result.copied;
+    return has_succeeded ? 0 : refuse(change, result.problem.message);
 }
 
 static int enter_dataset(db_change_t *change, const db_mode_t *current, const db_mode_t *target)
@@ -189,8 +205,11 @@ static int enter_dataset(db_change_t *change, const db_mode_t *current, const db
     if (current->home == HOME_NONE)
         return store_consistent(change, target->keyspace, HOME_NONE);
     const conversion_request_t request = request_for(change, true, current->home);
+    const int err = take_turn(change);
+    if (err != 0)
+        return err;
     return conversion_check(&host, &request, &problem) ? store_consistent(change, current->keyspace, current->home)
-                                                       : refuse(change, &problem);
+                                                       : refuse(change, problem.message);
 }
 
 static void note_leader(const cake_groups_report_t *report, void *has_voters)
@@ -209,14 +228,10 @@ static int await_voters(db_change_t *change)
 {
     const uint64_t deadline_ms = monotonic_ms() + VOTERS_MS;
     bool has_voters = false;
-    problem_t problem;
     while (cake_groups_inspect(change->http->options.node, CAKE_REDIS_GROUP, note_leader, &has_voters) == 0 &&
            !has_voters && monotonic_ms() < deadline_ms && !atomic_load(&change->http->is_stopping))
         nanosleep(&(struct timespec){.tv_nsec = PAUSE_NS}, NULL);
-    if (has_voters)
-        return 0;
-    problem_set(&problem, PROBLEM_FATAL, "the consistent databases do not have all their voters; see datacake groups");
-    return refuse(change, &problem);
+    return has_voters ? 0 : refuse(change, "the consistent databases lack some of their voters; see datacake groups");
 }
 
 /* Moves any keys that are missing into the dataset, unless they are already where the target wants them. */
@@ -225,25 +240,28 @@ static int complete_dataset(db_change_t *change, const db_mode_t *target, bool w
     const conversion_host_t host = host_of(change->http);
     unfinished_conversion_t unfinished;
     problem_t problem;
-    if (!conversion_find_unfinished(&host, change->db, &unfinished, &problem))
-        return refuse(change, &problem);
-    if (unfinished.mode == NULL)
+    const bool is_known = conversion_find_unfinished(&host, change->db, &unfinished, &problem);
+    change->has_changed |= unfinished.mode != NULL;
+    change->can_go_back &= unfinished.mode == NULL || !was_consistent;
+    if (!is_known)
+        return refuse(change, problem.message);
+    if (unfinished.mode == NULL || (unfinished.is_claimed && change->has_claim))
         return 0;
-    change->can_go_back &= !was_consistent;
-    change->has_changed = true;
     const home_t other = home_of(unfinished.mode);
     const bool stays = other == target->home && strcmp(running_mode(change).keyspace, target->keyspace) == 0;
     if (stays && unfinished.can_end_outside)
         return 0;
+    conversion_request_t request = request_for(change, true, other);
+    request.stays_closed = target->home != HOME_DATASET;
     const int err = stays ? 0 : await_voters(change);
-    return err != 0 ? err : convert(change, true, other);
+    return err != 0 ? err : convert(change, request);
 }
 
 static int leave_dataset(db_change_t *change, const db_mode_t *target)
 {
     const bool has_keyspace = strcmp(running_mode(change).keyspace, target->keyspace) == 0;
     const int err = has_keyspace ? 0 : store_consistent(change, target->keyspace, HOME_NONE);
-    return err != 0 ? err : convert(change, false, target->home);
+    return err != 0 ? err : convert(change, request_for(change, false, target->home));
 }
 
 static int move_keys(db_change_t *change, const db_mode_t *current, const db_mode_t *target)
@@ -269,73 +287,172 @@ static int check_unsharded(db_change_t *change)
     return err;
 }
 
+/* A keyspace with a name of its own stays visible to the other interfaces when its database is removed. */
+static int check_empty(db_change_t *change, const db_mode_t *current, const db_mode_t *target)
+{
+    const conversion_host_t host = host_of(change->http);
+    const bool is_removed = target->home == HOME_NONE;
+    const bool is_named = strcmp(current->keyspace, read_mode(change->db, "").keyspace) != 0;
+    const bool hides = is_removed ? current->home != HOME_STORE || !is_named
+                                  : current->home == target->home && current->home != HOME_DATASET &&
+                                        strcmp(current->keyspace, target->keyspace) != 0;
+    bool has_keys = false;
+    problem_t problem;
+    if (current->home == HOME_NONE || !hides)
+        return 0;
+    if (!conversion_find_key(&host, change->db, &has_keys, &problem))
+        return refuse(change, problem.message);
+    (void)snprintf(problem.message, sizeof problem.message,
+                   "the change would hide the keys of database %u; %s%s%sdelete them with: datacake drop --db %u",
+                   change->db, is_removed ? "" : "keep them by adding " KEYSPACE_OPTION,
+                   is_removed ? "" : current->keyspace, is_removed ? "" : ", or ", change->db);
+    return has_keys ? refuse(change, problem.message) : 0;
+}
+
 static int change_to(db_change_t *change, const char *value)
 {
     text_t text = TEXT_INIT(0);
     const char *effective = read_effective(change->http, change->setting, value, &text);
-    const db_mode_t current = running_mode(change), target = read_mode(change->db, effective == NULL ? "" : effective);
+    const db_mode_t current = running_mode(change);
+    db_mode_t target = read_mode(change->db, effective == NULL ? "" : effective);
     text_free(&text);
     const bool leaves = current.home == HOME_DATASET && target.home != HOME_DATASET;
+    int err = effective == NULL ? CAKE_ENOMEM : leaves ? check_unsharded(change) : 0;
+    if (err == 0)
+        err = store_value(change, value, (mode_step_t){.is_preview = true, .keeps_groups = leaves});
+    if (err == 0)
+        err = check_empty(change, &current, &target);
+    if (leaves && target.home == HOME_NONE) /* The conversion of no keys deletes the records of the mode. */
+        target.home = HOME_STORE;
     const bool moves = target.home == HOME_DATASET ||
                        (target.home != HOME_NONE && current.home != HOME_NONE && current.home != target.home);
-    int err = effective == NULL ? CAKE_ENOMEM : leaves ? check_unsharded(change) : 0;
-    if (err == 0 && moves)
-        err = store_value(change, value, (database_step_t){.is_preview = true, .keeps_groups = leaves});
     if (err == 0 && moves)
         err = move_keys(change, &current, &target);
     const bool keeps_groups = running_mode(change).home == HOME_DATASET && target.home != HOME_DATASET;
-    return err != 0 ? err : store_value(change, value, (database_step_t){.keeps_groups = keeps_groups});
+    return err != 0 ? err : store_value(change, value, (mode_step_t){.keeps_groups = keeps_groups});
 }
 
-/* Completes the message about a failed conversion. */
-static void go_back(db_change_t *change, const char *value)
+/* Returns whether the database is as the change has found it. A write that has failed may be another operator's
+ * success, so only a failed conversion is undone. */
+static bool go_back(db_change_t *change, const char *value)
 {
-    char ignored[ARGS_MESSAGE_MAX], *why = change->why;
+    char reason[ARGS_MESSAGE_MAX] = "", *why = change->why;
+    if (!change->has_changed || !change->has_failed || !change->can_go_back)
+        return !change->has_changed;
+    change->why = reason;
+    const int err = change_to(change, value);
+    change->why = why;
+    if (err != 0)
+        log_line(change->http->options.log, CAKE_LOG_WARN, "Redis database %u could not return to its mode: %s",
+                 change->db, reason[0] != '\0' ? reason : cake_strerror(err));
+    return err == 0;
+}
+
+static void add_consequence(char why[ARGS_MESSAGE_MAX], int err, const char *consequence)
+{
     const size_t len = strlen(why);
-    change->why = ignored;
-    const bool is_back = !change->has_changed || (change->can_go_back && change_to(change, value) == 0);
-    (void)snprintf(why + len, ARGS_MESSAGE_MAX - len, "; %s",
-                   is_back ? "nothing was changed"
-                           : "no key is lost, but the database may reject commands until you repeat the command, or "
-                             "set the previous mode");
+    (void)snprintf(why + len, ARGS_MESSAGE_MAX - len, "%s; %s", len == 0 ? cake_strerror(err) : "", consequence);
+}
+
+/* Waits for the end of this node's conversion. The waiting requests leave half of the jobs to the other settings. */
+static int await_turn(http_t *http, const cluster_setting_t *setting, char why[ARGS_MESSAGE_MAX])
+{
+    if (http->options.redis == NULL) {
+        (void)snprintf(why, ARGS_MESSAGE_MAX, "%s belongs to the Redis port, and this node has none", setting->name);
+        return CAKE_ECONFLICT;
+    }
+    const bool may_wait = atomic_load(&http->settings_jobs) <= HTTP_SETTINGS_JOBS_MAX / 2;
+    while (atomic_load(&http->options.diagnosis->is_converting)) {
+        if (atomic_load(&http->is_stopping))
+            return CAKE_ECLOSED;
+        if (!may_wait) {
+            (void)snprintf(why, ARGS_MESSAGE_MAX, "this node is running a conversion; wait until it has ended");
+            return CAKE_EBUSY;
+        }
+        nanosleep(&(struct timespec){.tv_nsec = PAUSE_NS}, NULL);
+    }
+    return 0;
+}
+
+static db_change_t begin_change(http_t *http, const cluster_setting_t *setting, char why[ARGS_MESSAGE_MAX])
+{
+    json_t *stored = node_settings_find_stored(http->options.settings, setting->name);
+    return (db_change_t){http, setting, .stored = stored, .can_go_back = true, .moved_keys = -1, .why = why};
+}
+
+static void end_change(const db_change_t *change)
+{
+    json_decref(change->stored);
+    if (change->has_turn)
+        atomic_store(&change->http->options.diagnosis->is_converting, false);
 }
 
 int mode_change_run(http_t *http, const cluster_setting_t *setting, const char *value, int64_t *moved_keys,
                     char why[ARGS_MESSAGE_MAX])
 {
-    atomic_bool *is_converting = &http->options.diagnosis->is_converting;
-    if (http->options.redis == NULL)
-        return settings_change(http, setting, value, why);
-    while (atomic_exchange(is_converting, true)) {
-        if (atomic_load(&http->is_stopping))
-            return CAKE_ECLOSED;
-        nanosleep(&(struct timespec){.tv_nsec = PAUSE_NS}, NULL);
-    }
-    json_t *before = node_settings_find_stored(http->options.settings, setting->name);
-    db_change_t change = {
-        http, setting, cluster_setting_db(setting), json_incref(before), .can_go_back = true, .moved_keys = *moved_keys,
-        why};
-    const int err = change_to(&change, value);
+    int err = await_turn(http, setting, why);
+    if (err != 0)
+        return err;
+    db_change_t change = begin_change(http, setting, why);
+    json_t *before = json_incref(change.stored);
+    change.db = cluster_setting_db(setting);
+    err = change_to(&change, value);
     *moved_keys = change.moved_keys;
-    if (change.has_failed)
-        go_back(&change, json_string_value(before));
-    json_decref(change.stored);
+    if (err != 0 && (change.has_failed || change.has_changed))
+        add_consequence(why, err,
+                        go_back(&change, json_string_value(before))
+                            ? "nothing was changed"
+                            : "no key is lost, but the database may reject commands until you repeat the command, or "
+                              "set the previous mode");
     json_decref(before);
-    atomic_store(is_converting, false);
+    end_change(&change);
     return err;
+}
+
+/* ---- The strong prefixes ----------------------------------------------------------------------------------------- */
+
+static int check_prefixes(db_change_t *change, const char *value)
+{
+    const conversion_host_t host = host_of(change->http);
+    text_t text = TEXT_INIT(0);
+    problem_t problem;
+    const char *prefixes = read_effective(change->http, change->setting, value, &text);
+    const int err = prefixes == NULL                             ? CAKE_ENOMEM
+                    : prefixes_check(&host, prefixes, &problem) ? 0
+                                                                : refuse(change, problem.message);
+    text_free(&text);
+    return err;
+}
+
+/* The first check spares the clients an interruption in the usual case of a refusal. */
+static int change_prefixes(db_change_t *change, const char *value, const char *before)
+{
+    int err = store_value(change, value, (mode_step_t){.is_preview = true});
+    if (err == 0)
+        err = take_turn(change);
+    if (err == 0)
+        err = check_prefixes(change, value);
+    if (err == 0)
+        err = store_value(change, before, (mode_step_t){.checks_prefixes = true});
+    if (err == 0)
+        err = check_prefixes(change, value);
+    return err != 0 ? err : store_value(change, value, (mode_step_t){0});
 }
 
 int mode_change_set_prefixes(http_t *http, const cluster_setting_t *setting, const char *value,
                              char why[ARGS_MESSAGE_MAX])
 {
-    const conversion_host_t host = host_of(http);
-    text_t text = TEXT_INIT(0);
-    problem_t problem;
-    const char *prefixes = read_effective(http, setting, value, &text);
-    const bool is_fit = prefixes == NULL ? problem_no_memory(&problem) : prefixes_check(&host, prefixes, &problem);
-    text_free(&text);
-    if (is_fit)
-        return settings_change(http, setting, value, why);
-    (void)snprintf(why, ARGS_MESSAGE_MAX, "%.500s", problem.message);
-    return CAKE_ECONFLICT;
+    char ignored[ARGS_MESSAGE_MAX];
+    int err = await_turn(http, setting, why);
+    if (err != 0)
+        return err;
+    db_change_t change = begin_change(http, setting, why);
+    json_t *before = json_incref(change.stored);
+    err = change_prefixes(&change, value, json_string_value(before));
+    change.why = ignored;
+    if (err != 0 && change.has_changed && store_value(&change, json_string_value(before), (mode_step_t){0}) != 0)
+        add_consequence(why, err, "the databases may reject commands until you repeat the command");
+    json_decref(before);
+    end_change(&change);
+    return err;
 }

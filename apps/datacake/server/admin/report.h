@@ -20,6 +20,7 @@
  *                "has_failed": whether an attempt of this node has failed since then},
  *    "settings": {"overridden": [names], "is_rotating": false, "has_problem": false},
  *    "modes": {"other_dbs": the mask of the databases that are not consistent, "is_converting": false,
+ *              "checks_prefixes": whether a change of the strong prefixes has closed databases,
  *              "hidden": [{"db": 0, "mode": "data", "advice": "...", "is_held": true}]}}
  *
  * Version 0.3.0 sends no findings, and derives its own from "store", "registers", "groups" and "redis". */

@@ -17,7 +17,7 @@ typedef struct {
     const char *value;
     char *why;
     uint64_t deadline_ms;
-    const database_step_t *step; /* The pointer may be NULL. */
+    const mode_step_t *step; /* The pointer may be NULL. */
     credential_t credential;     /* The credential belongs to a new password. */
     stored_settings_t stored;    /* These are the newest values, which the change edits. */
     bool has_next_step;          /* The end of a rotation needs two writes. */
@@ -115,6 +115,10 @@ static int note_backup_owner(const change_t *change)
 static bool note_step(const change_t *change)
 {
     json_t *values = change->stored.values;
+    if (change->setting->kind == KIND_PREFIXES) {
+        (void)json_object_del(values, CHECKS_PREFIXES);
+        return !change->step->checks_prefixes || json_object_set_new(values, CHECKS_PREFIXES, json_string("yes")) == 0;
+    }
     return record_store_mode(values, cluster_setting_db(change->setting), change->step->old_mode) &&
            (!change->step->keeps_groups || json_object_set_new(values, KEEPS_GROUPS, json_string("yes")) == 0);
 }
@@ -318,11 +322,11 @@ static int attempt_change(change_t *change, json_t *expected, bool *must_repeat)
 
 int settings_change(http_t *http, const cluster_setting_t *setting, const char *value, char why[ARGS_MESSAGE_MAX])
 {
-    return settings_change_database(http, setting, value, NULL, why);
+    return settings_change_step(http, setting, value, NULL, why);
 }
 
-int settings_change_database(http_t *http, const cluster_setting_t *setting, const char *value,
-                             const database_step_t *step, char why[ARGS_MESSAGE_MAX])
+int settings_change_step(http_t *http, const cluster_setting_t *setting, const char *value,
+                             const mode_step_t *step, char why[ARGS_MESSAGE_MAX])
 {
     assert(setting->kind != KIND_DATASET);
     change_t change = {http, setting, value, why, monotonic_ms() + PATIENCE_MS, step};

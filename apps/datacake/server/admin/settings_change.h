@@ -12,17 +12,18 @@
  * must be inside http_enter. Returns 0, or an error whose reason is in `why` unless that text is empty. */
 int settings_change(http_t *http, const cluster_setting_t *setting, const char *value, char why[ARGS_MESSAGE_MAX]);
 
-/* This struct describes one write during the change of a database's mode (mode_change.h). */
-typedef struct database_step {
+/* This struct describes one write during a change of a mode or of the strong prefixes (mode_change.h). */
+typedef struct mode_step {
     json_t *expected;     /* The write fails if the cluster has stored another value than this one. NULL means none. */
     const char *old_mode; /* Unless the pointer is NULL, the keys are still in this mode. */
     bool keeps_groups;    /* The write also stores KEEPS_GROUPS. */
+    bool checks_prefixes; /* The write stores CHECKS_PREFIXES, which the other writes of redis-strong delete. */
     bool is_preview;      /* The nodes only check the value. */
-} database_step_t;
+} mode_step_t;
 
 /* Works like settings_change. The step may be NULL. */
-int settings_change_database(http_t *http, const cluster_setting_t *setting, const char *value,
-                             const database_step_t *step, char why[ARGS_MESSAGE_MAX]);
+int settings_change_step(http_t *http, const cluster_setting_t *setting, const char *value,
+                             const mode_step_t *step, char why[ARGS_MESSAGE_MAX]);
 
 /* This report_fn (report.h) answers {"name": "...", "values": {...}, "is_preview": false} with
  * {"revision": N, "problem": "..."}. The revision is the one that the node has applied. */

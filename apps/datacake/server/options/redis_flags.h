@@ -35,6 +35,9 @@ typedef struct redis_flags {
     uint64_t max_string_mib;
     bool trusts_network; /* The port may listen on any address without users. */
     uint32_t held_dbs;   /* Bit N is set if database N awaits `datacake convert` (conversion/record.h). */
+    /* The cluster stores the modes of these databases. Every live node has checked them against its records, so they
+     * override the record of a node that has started in the meantime. */
+    uint32_t stored_dbs;
     bool keeps_groups;   /* See KEEPS_GROUPS in setting_table.h. */
 } redis_flags_t;
 

@@ -150,6 +150,8 @@ int merged_flags_init(merged_flags_t *merged, const args_t *flags, const json_t 
         const char *value = json_string_value(json_object_get(stored, setting->name)), *values[ARGS_VALUES_MAX + 1];
         if (value == NULL || !cluster_setting_applies(setting, flags))
             continue;
+        if (setting->kind == KIND_DATABASE)
+            merged->stored_dbs |= 1u << cluster_setting_db(setting);
         const size_t count = list_values(merged, setting, value, values);
         for (size_t i = 0; i < count; i++) {
             if (values[i] == NULL)

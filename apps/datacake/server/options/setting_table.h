@@ -41,6 +41,7 @@ typedef struct merged_flags {
     args_t args;
     json_t *strings; /* This array owns the values that `args` has gained. */
     bool keeps_groups;
+    uint32_t stored_dbs; /* Bit N is set if the cluster stores the mode of database N. */
 } merged_flags_t;
 
 /* Reports an error through `fail`, with `message` as args_t.message, and returns the exit status. The result points

@@ -230,8 +230,7 @@ static void count_committed(hold_t *hold, const cake_result_t *result)
     end_write(hold->part, hold->err == result->err ? result : &(cake_result_t){.err = hold->err});
 }
 
-/* Returns NULL unless the argument belongs to a write of the current step. */
-/* Searches this port and the older ones. */
+/* Returns NULL unless the argument belongs to a write of the current step of this port or an older one. */
 static cake__step_write_t *find_write(const cake__merging_t *merging, void *write_arg)
 {
     for (; merging != NULL; merging = merging->levels.older) {

@@ -208,12 +208,28 @@ static void share_memory(const cake__consistent_t *consistent, cake__shard_plan_
         plan->memory_share = (uint8_t)share;
 }
 
+static bool is_paused(const cake__consistent_t *consistent)
+{
+    return consistent->sharding.plan.is_paused || cake__groups_are_paused(consistent->groups);
+}
+
+/* Returns whether the shard has its number of members, and all their nodes stay. */
+static bool is_staffed(const cake__planned_shard_t *shard, const uint16_t *ring, size_t count, unsigned replicas)
+{
+    size_t staying = 0;
+    for (size_t i = 0; i < count; i++) {
+        for (size_t k = 0; k < shard->member_count; k++)
+            staying += shard->members[k] == ring[i];
+    }
+    return shard->member_count == replicas && staying == replicas;
+}
+
 /* Returns a hash of the inputs. Choosing takes cubic time, so it is skipped while that hash is unchanged. */
 static uint64_t choose_members(const cake__consistent_t *consistent, cake__shard_plan_t *plan, unsigned replicas)
 {
     uint16_t ring[CAKE__SHARDS_MAX];
     size_t count = 0;
-    uint64_t stamp = cake__mix64(plan->version) + replicas;
+    uint64_t stamp = cake__mix64(plan->version + ((uint64_t)is_paused(consistent) << 63)) + replicas;
     for (size_t i = 1; i < plan->count; i++) {
         if (!plan->shards[i].is_leaving)
             stamp = cake__mix64(stamp) + (ring[count++] = plan->shards[i].members[0]);
@@ -223,6 +239,8 @@ static uint64_t choose_members(const cake__consistent_t *consistent, cake__shard
         return stamp;
     for (cake__planned_shard_t *shard = plan->shards + 1; shard < plan->shards + plan->count; shard++) {
         size_t position = 0;
+        if (is_paused(consistent) && is_staffed(shard, ring, count, replicas))
+            continue;
         while (!shard->is_leaving && ring[position] != shard->members[0])
             position++;
         const size_t chosen = shard->is_leaving ? 0
@@ -458,7 +476,7 @@ void cake__planner_tick(cake__consistent_t *consistent)
         cake__executor_create(&shard->executor, CAKE_REDIS_SHARD_KIND);
         tend_shard(shard, &sharding->plan.shards[i]);
     }
-    if (is_settled && !sharding->plan.is_paused && !cake__groups_are_paused(consistent->groups) &&
+    if (is_settled && !is_paused(consistent) &&
         !awaits_new_node(consistent))
         order_moves(consistent);
     if (sharding->plan.count > 0 || sharding->by_number.count > 0)

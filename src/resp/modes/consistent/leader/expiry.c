@@ -1,6 +1,7 @@
 /* expiry.c deletes the keys that expire without being read, and evicts keys at the memory limit.
  *
  * As in Redis, LRU and LFU eviction are approximate: the least used key of a random sample is evicted. */
+#include "resp/modes/consistent/leader/for_server.h"
 #include "resp/modes/consistent/leader/runner.h"
 
 #define OPERATIONS_PER_KEY 4u  /* A unit ends early if its keys take more operations than this on average. */
@@ -137,6 +138,16 @@ static bool is_over_limit(const cake__runner_t *runner, const cake__dataset_t *d
 {
     const uint64_t limit = runner->status.settings[CAKE__SETTING_MAX_MEMORY];
     return limit != 0 && !runner->is_split && !dataset->is_broken && cake__dataset_bytes(dataset) > limit;
+}
+
+void cake__runner_limit_conversion(cake__runner_t *runner)
+{
+    cake__txn_t *txn = &runner->context.txn;
+    if (txn->err != 0 || cake__is_load_fence(runner->session.conversion & ~CAKE__CONVERSION_BIT) ||
+        !is_over_limit(runner, runner->direct.dataset))
+        return;
+    txn->err = CAKE_ENOSPC;
+    txn->problem = "the keys exceed maxmemory; run datacake config set maxmemory SIZE, or raise --redis-maxmemory";
 }
 
 bool cake__runner_evict(cake__runner_t *runner)

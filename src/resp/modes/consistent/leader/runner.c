@@ -242,6 +242,8 @@ static bool attempt_commands(cake__runner_t *runner, const cake__item_t *item, c
     check_reply_size(runner);
     cake__txn_fail(call.txn, session->out.err != 0 ? session->out.err : session->caller.resume.err);
     cake__runner_check_room(runner);
+    if (session->conversion != 0 && call.command != NULL && cake__may_grow(call.command))
+        cake__runner_limit_conversion(runner);
     if (runner->is_split && cake__runner_has_written(runner))
         cake__txn_fail(call.txn, CAKE_EUNAVAILABLE);
     const int err = runner->direct.guard == NULL

@@ -201,6 +201,8 @@ bool cake__runner_expire_all(cake__runner_t *runner, size_t most_bytes);
 /* Evicts some keys if the dataset is over its limit. Returns false if it stays so, and nothing can be evicted.
  * The evictions may fill the log entry. */
 bool cake__runner_evict(cake__runner_t *runner);
+/* Fails the current unit of a conversion if it has exceeded maxmemory, so that no copy evicts other keys. */
+void cake__runner_limit_conversion(cake__runner_t *runner);
 
 /* subscribers.c */
 #define CAKE__SUBSCRIBERS_RENEWAL_MS 5000u /* A node renews the lease of its subscribers this often. */
