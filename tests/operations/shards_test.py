@@ -57,6 +57,21 @@ def test_check_counts_the_rejected_commands_of_all_nodes(cluster):
     assert not result["running"] and result["commands"] == 1, result
 
 
+def test_a_pause_keeps_the_replicas_in_place_when_a_node_joins(cluster):
+    def replicas():
+        return {shard["number"]: set(shard["replicas"]) for shard in first.ask("GET", "/cluster/shards").json()["shards"]}
+
+    flags = *REDIS, "--drain-s", "0", "--redis-db", "0=consistent,sharded"
+    first, *_ = start_together(cluster, *flags)
+    wait_for("three shards", lambda: all(replicas().get(number) == {1, 2, 3} for number in (1, 2, 3)))
+    wait_for("the pause", lambda: first.run("shards", "--pause").status == 0)
+    cluster.add(*flags)
+    wait_for("the new shard", lambda: len(replicas().get(4, ())) == 3)
+    assert all(replicas()[number] == {1, 2, 3} for number in (1, 2, 3)), replicas()
+    assert first.run("shards", "--resume").status == 0
+    wait_for("a move", lambda: any(4 in replicas()[number] for number in (1, 2, 3)))
+
+
 def get_metric(node, name):
     lines = node.ask("GET", "/metrics").body.decode().splitlines()
     return next(float(line.split()[1]) for line in lines if line.startswith(f"datacake_{name} "))

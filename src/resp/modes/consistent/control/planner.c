@@ -476,8 +476,7 @@ void cake__planner_tick(cake__consistent_t *consistent)
         cake__executor_create(&shard->executor, CAKE_REDIS_SHARD_KIND);
         tend_shard(shard, &sharding->plan.shards[i]);
     }
-    if (is_settled && !is_paused(consistent) &&
-        !awaits_new_node(consistent))
+    if (is_settled && !is_paused(consistent) && !awaits_new_node(consistent))
         order_moves(consistent);
     if (sharding->plan.count > 0 || sharding->by_number.count > 0)
         survey_shards(consistent);
