@@ -11,7 +11,7 @@ from convert_test import fill, read_all
 from processes import Cluster, main, refused, wait_for
 from settings_test import change, checks_of, load
 from support.cluster import wait_for_all
-from support.diagnosis import REDIS
+from support.diagnosis import REDIS, wait_finding
 from support.redis_client import Client
 
 FLAGS = (*REDIS, "--drain-s", "0")
@@ -156,19 +156,20 @@ def test_a_refused_change_leaves_the_keys_and_the_mode(cluster: Cluster) -> None
     wait_for("the mode on the node that was down", lambda: modes_of(nodes) == {"cache"})
 
 
-def test_new_prefixes_hide_no_lock_that_a_client_takes_meanwhile(cluster: Cluster) -> None:
-    first, second = start(cluster, 2, "--redis-db", "0=cache")
-    assert Client(first)("MSET", *(word for n in range(5000) for word in (f"key:{n}", n))) == b"OK"
-    with concurrent.futures.ThreadPoolExecutor() as pool:
-        command = pool.submit(first.run, "config", "set", "redis-strong", "lock:")
-        second.wait_log("applied revision")
-        locks = []
-        while not command.done():
-            with contextlib.suppress(OSError, ValueError):
-                name = f"lock:{len(locks)}"
-                locks += [name] if Client(second)("SET", name, 1, "NX") == b"OK" else []
-    assert command.result().status == 0, command.result().err
-    assert all(Client(second)("GET", name) == b"1" for name in locks)
+def test_the_databases_are_closed_while_new_prefixes_are_checked(cluster: Cluster) -> None:
+    """The edit of the file leaves the state of a node that has crashed during the check."""
+    [node] = start(cluster, 1, "--redis-db", "0=cache")
+    change(node, "set", "redis-strong", "lock:")
+    wait_for("both steps", lambda: (node.dir / "log").read_text().count("applied revision") == 2)
+    node.stop()
+    stored = json.loads((node.dir / "data/settings").read_text())
+    stored["values"]["checks-prefixes"] = "yes"
+    (node.dir / "data/settings").write_text(json.dumps(stored))
+    node.start()
+    assert "is changing its mode" in str(Client(node)("SET", "job:1", 1, "NX"))
+    wait_finding(node, "conversion_unfinished", "critical", [], "redis-strong")
+    change(node, "set", "redis-strong", "job:")
+    assert Client(node)("SET", "job:1", 1, "NX") == b"OK"
 
 
 def test_a_stored_mode_overrides_the_record_of_a_node_that_has_missed_it(cluster: Cluster) -> None:

@@ -198,7 +198,7 @@ def test_bad_changes_change_nothing(cluster: Cluster) -> None:
     for name, value, status, text in [
         ("colour", "red", 1, "no setting colour"), ("maxmemory", "much", 2, "memory value"),
         ("backup-keep", "0", 2, "backup-keep must be"), ("backup-to", "backups", 2, "absolute path"),
-        ("backup-to", cluster.dir / "no/such", 2, "cannot write to"), ("db.0", "data", 2, "convert 0 --to"),
+        ("backup-to", cluster.dir / "no/such", 2, "cannot write to"), ("db.0", "fast", 2, "must be N=data"),
         ("db.1", "data,sharded", 2, "only a consistent database"), ("acceptors", "a\nb", 2, "one line"),
         ("max-value-mib", "513", 2, "max-value-mib must be"),
     ]:

@@ -174,10 +174,12 @@ int record_start(const args_t *args, const char *dir, cake_store_t *store, const
             log_line(log, CAKE_LOG_INFO, "Redis database %u waits for its keys from mode %s", dbs.list[i].number, mode);
         else
             log_line(log, CAKE_LOG_WARN, "Redis database %u %s the keys that it had in mode %s. %s", dbs.list[i].number,
-                     (redis->held_dbs & dbs.consistent & bit) != 0 ? "rejects commands, because it lacks" : "lacks", mode, advice);
+                     (redis->held_dbs & dbs.consistent & bit) != 0 ? "rejects commands, because it lacks" : "lacks",
+                     mode, advice);
     }
     if (err == 0)
-        err = update_file(dir, CAKE__DATADIR_CONSISTENT, dbs.consistent & ~redis->held_dbs, redis->stored_dbs & ~dbs.consistent);
+        err = update_file(dir, CAKE__DATADIR_CONSISTENT, dbs.consistent & ~redis->held_dbs,
+                          redis->stored_dbs & ~dbs.consistent);
     if (err == 0)
         err = update_file(dir, CAKE__DATADIR_STRONG, strong, 0);
     if (err == 0)
@@ -247,6 +249,6 @@ json_t *record_report(const http_options_t *node, bool is_converting)
             json_array_append_new(hidden, json_pack("{s:i,s:s,s:s,s:b}", "db", (int)db, "mode", mode, "advice", advice,
                                                     "is_held", (held >> db & 1) != 0));
     }
-    return json_pack("{s:b,s:i,s:b,s:o}", "checks_prefixes", (bool)node->modes->checks_prefixes, "other_dbs", (int)(served & ~dbs.consistent), "is_converting", is_converting,
-                     "hidden", hidden);
+    return json_pack("{s:b,s:i,s:b,s:o}", "checks_prefixes", (bool)node->modes->checks_prefixes, "other_dbs",
+                     (int)(served & ~dbs.consistent), "is_converting", is_converting, "hidden", hidden);
 }

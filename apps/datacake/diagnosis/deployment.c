@@ -189,7 +189,7 @@ static void check_hidden_keys(const survey_t *survey, findings_t *findings)
         findings_add(findings, "conversion_unfinished", SEVERITY_CRITICAL, (node_set_t){0},
                      "The Redis databases in the modes data and cache reject commands, because a change of "
                      "redis-strong has not finished.\n"
-                     "If datacake config is no longer running, run the same command again.");
+                     "If datacake config is no longer running, repeat the command, or set the previous value.");
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
         node_set_t nodes = {0};
         const json_t *example = NULL;

@@ -214,8 +214,7 @@ static int apply_redis_flags(server_t *server, const server_t *candidate, const 
     return err;
 }
 
-static int apply_flags(server_t *server, server_t *candidate, const json_t *values,
-                       char problem[ARGS_MESSAGE_MAX])
+static int apply_flags(server_t *server, server_t *candidate, const json_t *values, char problem[ARGS_MESSAGE_MAX])
 {
     const cake__cluster_options_t options = {.replace_after_ms = candidate->replace_after_s * 1000,
                                              .max_tombstones = candidate->max_tombstones,

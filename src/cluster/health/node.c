@@ -211,7 +211,7 @@ static void check_conversions(cake__assessment_t *assessment)
             cake__assessment_report(
                 assessment, (cake__problem_t){"conversion_awaits_restart", CAKE_SEVERITY_CRITICAL},
                 "Redis database %u rejects commands, because its keys have moved to another mode.\n"
-                "Set that mode with datacake config set db.%u MODE, or restart each node in it. To make the database "
+                "Restart each node in that mode, or run datacake config set db.%u MODE. To make the database "
                 "consistent again instead, run: datacake convert %u --from MODE",
                 db, db, db);
     }

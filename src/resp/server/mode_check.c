@@ -392,10 +392,11 @@ static CAKE__NOINLINE void refuse(const cake__resp_server_t *server, const cake_
             "MISCONF %s. The command has not run. Start all nodes with the same --redis-db and --redis-strong flags.",
             dispute);
     else if (is_held && server->context.dbs[db].capabilities.has_dataset)
-        cake__reply_error(reply,
-                          "MISCONF database %u is now consistent, but its keys are still stored in the previous mode. "
-                          "The command has not run. Unless the keys are being moved, run: datacake convert %u --from MODE",
-                          db, db);
+        cake__reply_error(
+            reply,
+            "MISCONF database %u is now consistent, but its keys are still stored in the previous mode. "
+            "The command has not run. Unless the keys are being moved, run: datacake convert %u --from MODE",
+            db, db);
     else
         cake__reply_error(reply, "MISCONF database %u is changing its mode. The command has not run. Try again.", db);
 }

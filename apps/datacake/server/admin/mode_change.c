@@ -27,8 +27,8 @@ typedef struct db_change {
     json_t *stored;   /* The change has last seen or written this value of the setting. NULL means none. */
     bool can_go_back; /* The database had no unfinished conversion before the change. */
     bool has_changed; /* The database is no longer as the change has found it. */
-    bool has_turn;   /* The change has set is_converting. */
-    bool has_claim;  /* The dataset has all keys, and its fence is at CLAIMED for the conversion that follows. */
+    bool has_turn;    /* The change has set is_converting. */
+    bool has_claim;   /* The dataset has all keys, and its fence is at CLAIMED for the conversion that follows. */
     bool has_failed;  /* A conversion has failed, for the reason in `why`. */
     int64_t moved_keys;
     char *why;
@@ -60,8 +60,8 @@ static bool forget_old_mode(http_t *http, unsigned db, problem_t *problem)
     if (record_stored_mode(http->options.modes, db) == NULL)
         return true;
     json_t *stored = node_settings_find_stored(http->options.settings, setting_of(db)->name);
-    const int err = settings_change_step(http, setting_of(db), json_string_value(stored),
-                                             &(mode_step_t){.expected = stored}, why);
+    const int err =
+        settings_change_step(http, setting_of(db), json_string_value(stored), &(mode_step_t){.expected = stored}, why);
     json_decref(stored);
     if (err != 0)
         (void)snprintf(problem->message, sizeof problem->message,
@@ -417,7 +417,7 @@ static int check_prefixes(db_change_t *change, const char *value)
     text_t text = TEXT_INIT(0);
     problem_t problem;
     const char *prefixes = read_effective(change->http, change->setting, value, &text);
-    const int err = prefixes == NULL                             ? CAKE_ENOMEM
+    const int err = prefixes == NULL                            ? CAKE_ENOMEM
                     : prefixes_check(&host, prefixes, &problem) ? 0
                                                                 : refuse(change, problem.message);
     text_free(&text);

@@ -53,7 +53,10 @@ static int change_dataset(const http_options_t *options, const char *name, const
                                   cake_slice_str(value != NULL ? name : CAKE__REDIS_UNSET),
                                   cake_slice_str(value != NULL ? value : name)};
     if (!call_redis(options, words, 4, &call)) {
-        (void)snprintf(why, ARGS_MESSAGE_MAX, "%s belongs to the consistent databases, and this node has none; to create one, run: datacake config set db.N consistent", name);
+        (void)snprintf(why, ARGS_MESSAGE_MAX,
+                       "%s belongs to the consistent databases, and this node has none; to create one, run: datacake "
+                       "config set db.N consistent",
+                       name);
         return CAKE_ECONFLICT;
     }
     if (call.err != 0 || call.line[0] == '+')

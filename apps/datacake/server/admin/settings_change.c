@@ -17,10 +17,10 @@ typedef struct {
     const char *value;
     char *why;
     uint64_t deadline_ms;
-    const mode_step_t *step; /* The pointer may be NULL. */
-    credential_t credential;     /* The credential belongs to a new password. */
-    stored_settings_t stored;    /* These are the newest values, which the change edits. */
-    bool has_next_step;          /* The end of a rotation needs two writes. */
+    const mode_step_t *step;  /* The pointer may be NULL. */
+    credential_t credential;  /* The credential belongs to a new password. */
+    stored_settings_t stored; /* These are the newest values, which the change edits. */
+    bool has_next_step;       /* The end of a rotation needs two writes. */
 } change_t;
 
 static int refuse(const change_t *change, int err, const char *format, ...) __attribute__((format(printf, 3, 4)));
@@ -325,8 +325,8 @@ int settings_change(http_t *http, const cluster_setting_t *setting, const char *
     return settings_change_step(http, setting, value, NULL, why);
 }
 
-int settings_change_step(http_t *http, const cluster_setting_t *setting, const char *value,
-                             const mode_step_t *step, char why[ARGS_MESSAGE_MAX])
+int settings_change_step(http_t *http, const cluster_setting_t *setting, const char *value, const mode_step_t *step,
+                         char why[ARGS_MESSAGE_MAX])
 {
     assert(setting->kind != KIND_DATASET);
     change_t change = {http, setting, value, why, monotonic_ms() + PATIENCE_MS, step};

@@ -22,8 +22,8 @@ typedef struct mode_step {
 } mode_step_t;
 
 /* Works like settings_change. The step may be NULL. */
-int settings_change_step(http_t *http, const cluster_setting_t *setting, const char *value,
-                             const mode_step_t *step, char why[ARGS_MESSAGE_MAX]);
+int settings_change_step(http_t *http, const cluster_setting_t *setting, const char *value, const mode_step_t *step,
+                         char why[ARGS_MESSAGE_MAX]);
 
 /* This report_fn (report.h) answers {"name": "...", "values": {...}, "is_preview": false} with
  * {"revision": N, "problem": "..."}. The revision is the one that the node has applied. */

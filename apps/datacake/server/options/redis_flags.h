@@ -38,7 +38,7 @@ typedef struct redis_flags {
     /* The cluster stores the modes of these databases. Every live node has checked them against its records, so they
      * override the record of a node that has started in the meantime. */
     uint32_t stored_dbs;
-    bool keeps_groups;   /* See KEEPS_GROUPS in setting_table.h. */
+    bool keeps_groups; /* See KEEPS_GROUPS in setting_table.h. */
 } redis_flags_t;
 
 static inline bool redis_is_enabled(const redis_flags_t *flags)
