@@ -29,7 +29,7 @@ typedef struct db_change {
     bool has_changed; /* The database is no longer as the change has found it. */
     bool has_turn;    /* The change has set is_converting. */
     bool has_claim;   /* The dataset has all keys, and its fence is at CLAIMED for the conversion that follows. */
-    bool has_failed;  /* A conversion has failed, for the reason in `why`. */
+    bool has_failed;  /* A check or a conversion has failed, for the reason in `why`. */
     int64_t moved_keys;
     char *why;
 } db_change_t;
@@ -106,7 +106,7 @@ static const char *mode_of(home_t home)
     return home == HOME_REGISTERS ? "strong" : home == HOME_STORE ? "data" : NULL;
 }
 
-/* The value has passed the check of the nodes. */
+/* The result means nothing unless the value passes the check of the nodes. */
 static db_mode_t read_mode(unsigned db, const char *value)
 {
     db_mode_t mode = {home_of(value)};
@@ -127,7 +127,7 @@ static db_mode_t running_mode(const db_change_t *change)
     return mode;
 }
 
-/* Appends the value that applies on this node if `stored` is the stored value. */
+/* Returns the value that applies on this node if `stored` is the stored value, or NULL if there is no memory. */
 static const char *read_effective(const http_t *http, const cluster_setting_t *setting, const char *stored, text_t *out)
 {
     if (stored != NULL)
