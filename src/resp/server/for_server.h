@@ -75,9 +75,11 @@ typedef void (*cake__redis_shared_fn)(const cake__redis_shared_t *setting, void 
 int cake__redis_list_shared(cake_redis_t *redis, cake__redis_shared_fn fn, void *arg);
 
 /* Gives the databases the modes, levels, keyspaces and strong prefixes of the options, as databases.h describes. The
- * option held_dbs applies to the databases that change, and may also close those of the modes data and cache. The first consistent database also gets the options of that
- * mode. The call blocks. Returns 0, CAKE_EINVAL, CAKE_EBUSY during another change, or CAKE_ECLOSED. After another
- * error, the databases that change reject commands until the call has been repeated. */
+ * option held_dbs applies to the databases that change, and may also close those of the modes data and cache. The first
+ * consistent database also gets the options of that mode.
+ *
+ * The call blocks. Returns 0, CAKE_EINVAL, CAKE_EBUSY during another change, or CAKE_ECLOSED. After another error, the
+ * databases that change reject commands until the call has been repeated. */
 int cake__redis_set_modes(cake_redis_t *redis, const cake_redis_options_t *options);
 
 /* Replaces the option sharded_dbs. The call blocks. Returns 0, CAKE_ENOMEM, CAKE_ENOSPC or CAKE_ECLOSED. */
