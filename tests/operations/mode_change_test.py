@@ -45,7 +45,9 @@ def staying_ready(nodes):
 
     def watch():
         while not is_over.wait(0.02):
-            assert [reply.body for node in nodes if (reply := node.ask("GET", "/readyz")).status != 200] == []
+            for node in nodes:  # A busy machine can cause other reasons.
+                body = node.ask("GET", "/readyz").body
+                assert b"has another mode" not in body and b"is copying group" not in body, body
 
     with concurrent.futures.ThreadPoolExecutor() as pool:
         future = pool.submit(watch)

@@ -79,7 +79,7 @@ static int publish_modes(cake__resp_server_t *server)
 {
     const node_modes_t modes = own_modes(server);
     uint8_t value[MODES_BYTES];
-    cake__store_le(value, modes.served_dbs, 4);
+    cake__store_le(value, modes.served_dbs & ~server->modes.settling_dbs, 4);
     cake__store_le(value + 4, modes.consistent_dbs, 4);
     cake__store_le(value + 8, modes.started_ms, 8);
     cake__store_le(value + MODES_BYTES_0_3, modes.sharded_dbs, 4);
@@ -258,8 +258,11 @@ static void judge_nodes(cake__resp_server_t *server, const node_modes_t *nodes, 
             (uint32_t)(consistent.sharded_count == consistent.node_count) << db & sharding->asked_dbs;
     }
     cake__executor_avoid_leading(&server->consistent.home.executor, lacks_db);
-    atomic_fetch_and(&server->databases.changing, ~server->modes.settling_dbs | unsettled_dbs);
+    const uint32_t settled_dbs = server->modes.settling_dbs & ~unsettled_dbs;
+    atomic_fetch_and(&server->databases.changing, ~settled_dbs);
     server->modes.settling_dbs = unsettled_dbs;
+    if (settled_dbs != 0)
+        (void)publish_modes(server);
     if (unsettled_dbs != 0)
         cake__timer_arm_ms(server->store->env, &server->modes.retry, RETRY_MS);
 }

@@ -9,8 +9,8 @@
  * nodes.
  *
  * Gossip takes time, so the side that loses continues for a moment. A database that has changed its mode on a running
- * node therefore *settles*: it rejects commands until the other nodes have published the same mode. If they do not
- * follow within SETTLE_MS, the sides decide. */
+ * node therefore *settles*: it rejects commands until no other node serves the old mode. Meanwhile the node takes no
+ * side, so a slower node stays ready. If the other nodes do not follow within SETTLE_MS, the sides decide. */
 #ifndef CAKE_RESP_SERVER_MODE_CHECK_H
 #define CAKE_RESP_SERVER_MODE_CHECK_H
 
