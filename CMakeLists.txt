@@ -177,11 +177,13 @@ if(CAKE_REDIS)
 else()
   add_library(cake_resp INTERFACE)
 endif()
-cake_layer(datadir HEADERS instance
+cake_layer(datadir MODULES settings HEADERS instance
            USES base env hlc gossip crdt rpc node storage disk sqlite lmdb segments store paxos register raft group
                 cluster resp
            LINKS cake::SQLITE cake::OPENSSL)
 target_compile_definitions(cake_datadir PRIVATE $<$<BOOL:${CAKE_REDIS}>:CAKE__HAS_REDIS>)
+cake_module(datadir/settings SEES)
+cake_module(datadir SEES settings)
 
 cake_module(resp/protocol SEES)
 cake_module(resp/commands SEES protocol)

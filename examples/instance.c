@@ -1,4 +1,4 @@
-/* A node with a data directory, whose cluster is backed up and restored:
+/* A node with a data directory, whose cluster is configured, backed up and restored:
  * cc instance.c $(pkg-config --cflags --libs datacake-instance) */
 #ifndef _GNU_SOURCE
 #define _GNU_SOURCE /* This macro declares nftw. */
@@ -40,6 +40,11 @@ static void print_step(const char *message, void *arg)
     printf("%s\n", message);
 }
 
+static void print_setting(const cake_setting_t *setting, void *arg)
+{
+    printf("%s is %s%s\n", setting->name, setting->value, setting->is_stored ? " in the whole cluster" : "");
+}
+
 static int remove_entry(const char *path, const struct stat *status, int kind, struct FTW *position)
 {
     return remove(path);
@@ -52,6 +57,8 @@ int main(void)
 
     cake_instance_t *instance = open_node("data", 1, "shop", "sqlite");
     check(cake_store_put(instance->store, "orders", cake_key_str("1"), "cake", 4, CAKE_QUORUM), "write");
+    check(cake_instance_set_setting(instance, "max-value-mib", "32", &outcome), "change a setting");
+    check(cake_instance_list_settings(instance, print_setting, NULL), "list the settings");
     cake_instance_job_t job = CAKE_INSTANCE_JOB_INIT;
     job.backup = "monday";
     job.on_progress = print_step;

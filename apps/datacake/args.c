@@ -345,41 +345,10 @@ const char *args_value(const args_t *args, const char *name, const char *otherwi
     return count == 0 ? otherwise : values[count - 1];
 }
 
-/* 10M for --max-value-mib, 2s for --timeout-ms, 30m for --ttl. Returns what follows the digits stands for, or 0. */
-static uint64_t factor_of(const char *name, const char *unit)
-{
-    static const struct {
-        const char *ending, *unit;
-        uint64_t factor;
-    } units[] = {{"-mib", "m", 1},     {"-mib", "mb", 1},     {"-mib", "mib", 1}, {"-mib", "g", 1024},
-                 {"-mib", "gb", 1024}, {"-mib", "gib", 1024}, {"-ms", "ms", 1},   {"-ms", "s", 1000},
-                 {"-s", "s", 1},       {"-s", "m", 60},       {"ttl", "s", 1},    {"ttl", "m", 60},
-                 {"ttl", "h", 3600},   {"ttl", "d", 86400}};
-    size_t len = strlen(name);
-    for (size_t i = 0; i < sizeof(units) / sizeof(units[0]); i++) {
-        size_t ending = strlen(units[i].ending);
-        if (len >= ending && strcmp(name + len - ending, units[i].ending) == 0 && strcasecmp(unit, units[i].unit) == 0)
-            return units[i].factor;
-    }
-    return *unit == 0;
-}
-
-int args_read_number(const char *name, const char *text, uint64_t least, uint64_t most, uint64_t *out)
-{
-    char digits[24];
-    size_t len = strspn(text, "0123456789");
-    uint64_t number, factor = factor_of(name, text + len);
-    snprintf(digits, sizeof(digits), "%.*s", (int)(len < 22 ? len : 22), text);
-    if (factor == 0 || parse_number(digits, (least + factor - 1) / factor, most / factor, &number) != 0)
-        return -1;
-    *out = number * factor;
-    return 0;
-}
-
 static int read_number(const args_t *args, const char *name, const char *text, uint64_t least, uint64_t most,
                        uint64_t *out)
 {
-    if (text == NULL || args_read_number(name, text, least, most, out) == 0)
+    if (text == NULL || cake__flag_read_number(name, text, least, most, out) == 0)
         return 0;
     return fail(args, EXIT_USAGE, "--%s must be a number from %llu to %llu, not \"%s\"", name,
                 (unsigned long long)least, (unsigned long long)most, text);
@@ -415,11 +384,11 @@ int args_time(const args_t *args, const char *name, uint64_t least_ms, uint64_t 
     uint64_t seconds;
     if (text == NULL)
         return 0;
-    if (args_read_number("ttl", text, (least_ms + 999) / 1000, most_ms / 1000, &seconds) == 0) {
+    if (cake__flag_read_number("ttl", text, (least_ms + 999) / 1000, most_ms / 1000, &seconds) == 0) {
         *ms = seconds * 1000;
         return 0;
     }
-    if (strcasestr(text, "ms") != NULL && args_read_number("-ms", text, least_ms, most_ms, ms) == 0)
+    if (strcasestr(text, "ms") != NULL && cake__flag_read_number("-ms", text, least_ms, most_ms, ms) == 0)
         return 0;
     return fail(args, EXIT_USAGE,
                 "--%s must be a duration from %llums to %llus (seconds, or with a unit: 500ms, 30m, 12h), not \"%s\"",
@@ -455,15 +424,15 @@ static void add_fact(char out[FLAG_HELP_MAX], const char *label, const char *val
 void flag_describe(const flag_t *flag, char out[FLAG_HELP_MAX])
 {
     char range[48];
-    const char *stored_name = flag->kind == KIND_DATASET    ? flag->redis_names[0]
-                              : flag->kind == KIND_DATABASE ? "db.N"
-                                                            : flag->name;
+    const char *stored_name = flag->kind == CAKE__FLAG_DATASET    ? flag->redis_names[0]
+                              : flag->kind == CAKE__FLAG_DATABASE ? "db.N"
+                                                                  : flag->name;
     snprintf(out, FLAG_HELP_MAX, "%s", flag->help);
     snprintf(range, sizeof range, "%llu to %llu", (unsigned long long)flag->least, (unsigned long long)flag->most);
     add_fact(out, "Default", flag->fallback);
     add_fact(out, "Range", flag->most != 0 ? range : NULL);
     add_fact(out, "In redis.conf", flag->redis_names[0]);
-    add_fact(out, "Cluster setting", flag->kind != KIND_NODE ? stored_name : NULL);
+    add_fact(out, "Cluster setting", flag->kind != CAKE__FLAG_NODE ? stored_name : NULL);
     assert(strlen(out) < FLAG_HELP_MAX - 1);
 }
 

@@ -7,6 +7,7 @@
 #include <stdint.h>
 
 #include "common/number.h"
+#include "datadir/settings/for_server.h"
 
 enum exit_status {
     EXIT_DONE = 0,
@@ -22,34 +23,9 @@ enum exit_status {
     EXIT_CRITICAL = 10 /* datacake doctor has found a critical problem. */
 };
 
-/* This enum says whether the cluster can store a value in place of a server flag, and how that value applies. */
-typedef enum setting_kind {
-    KIND_NODE,             /* The flag belongs to one node, or to another command. */
-    KIND_LIVE,             /* The flag changes while the node runs. */
-    KIND_BACKUP,           /* The flag belongs to the backup schedule, which also changes while the node runs. */
-    KIND_PREFIXES,         /* The flag repeats. Its setting separates the prefixes with spaces. */
-    KIND_DATABASE,         /* Each database has a setting. */
-    KIND_DATASET,          /* The consistent databases store the value, as they do for CONFIG SET. */
-    KIND_PASSWORD,         /* The setting has no flag. Its stored value is the sealed ring of passwords.h. */
-    KIND_PREVIOUS_PASSWORD /* The setting is the other password of that ring, and exists only during a rotation. */
-} setting_kind_t;
-
 #define PASSWORD_SETTING "requirepass"
 
-/* A flag: `--name value`, or `--name` alone if value is NULL. Tables of flags end with a NULL name.
- * Shells complete a value FILE or DIR. They also complete a list of choices such as "text or json", if the list is at
- * the start of the help text or follows its first colon. A configuration file may repeat a flag only if the help
- * text contains "Repeatable." */
-typedef struct flag {
-    const char *name;
-    const char *value;
-    const char *help;
-    /* The remaining members are optional. flag_describe adds them to the help. */
-    const char *fallback; /* This value applies if the flag is not given. */
-    uint64_t least, most; /* The value is a number in this range, unless `most` is 0. */
-    setting_kind_t kind;
-    const char *redis_names[2]; /* These directives of redis.conf, or names of CONFIG, configure the same thing. */
-} flag_t;
+typedef cake__flag_t flag_t;
 
 struct args;
 
@@ -107,8 +83,6 @@ int args_time(const args_t *args, const char *name, uint64_t least_ms, uint64_t 
 /* These two functions use the default and the range from the table of flags. The first one may return NULL. */
 const char *args_setting(const args_t *args, const char *name);
 int args_setting_number(const args_t *args, const char *name, uint64_t *out);
-/* 0 or -1; text may have a unit of that flag, as 30m. */
-int args_read_number(const char *name, const char *text, uint64_t least, uint64_t most, uint64_t *out);
 /* Returns the ID of a group, which is written as 16 hexadecimal digits, or 0 if the text is not such an ID. */
 uint64_t parse_group_id(const char *text);
 

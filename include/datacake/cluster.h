@@ -30,7 +30,12 @@ typedef enum cake_cluster_action {
     /* This action creates the sharded keyspace `keyspace`, in which each of the `shards` shards has `count` replicas.
      * The name must not have documents yet. All nodes must be up, and must have opened the registers with their store.
      * The action succeeds if the keyspace already exists with the same numbers. */
-    CAKE_CLUSTER_CREATE_KEYSPACE
+    CAKE_CLUSTER_CREATE_KEYSPACE,
+    /* This action stops the moves that only improve the placement of shards and groups. The replicas of lost and
+     * draining nodes still move. The action fails with CAKE_EVERSION while a node would ignore the pause. */
+    CAKE_CLUSTER_PAUSE_MOVES,
+    /* This action ends that pause. */
+    CAKE_CLUSTER_RESUME_MOVES
 } cake_cluster_action_t;
 
 /* This struct describes an operation. Initialize it with CAKE_CLUSTER_OPERATION_INIT. An action ignores the members

@@ -1,6 +1,6 @@
-/* datacake/instance.h opens a node together with its data directory, its store, its registers and its groups, and backs
- * up and restores its cluster. The server, the Python package and these functions use the same data directories and the
- * same backups. Link with datacake-instance.
+/* datacake/instance.h opens a node together with its data directory, its store, its registers and its groups. It also
+ * changes the settings of the cluster, and backs up and restores the cluster. The server, the Python package and these
+ * functions use the same data directories, settings and backups. Link with datacake-instance.
  *
  * All functions block, and must not be called on an event loop thread. Each outcome may be NULL. After an error, its
  * message says what has failed. */
@@ -65,6 +65,38 @@ CAKE_API int cake_instance_open(const cake_instance_options_t *options, cake_ins
 /* Works like cake_node_stop, and then releases the directory and frees the instance, which may be NULL. No other call
  * on the instance may be running. After an error, the instance is still open. */
 CAKE_API int cake_instance_close(cake_instance_t *instance);
+
+/* This struct describes a cluster setting. The names and the values are those of `datacake config`. */
+typedef struct cake_setting {
+    const char *name;
+    const char *value;
+    /* This member is true if the cluster stores the value. Otherwise, the value comes from this node's options. */
+    bool is_stored;
+} cake_setting_t;
+
+/* A function of this type runs on the calling thread. *setting is valid only until the function returns. */
+typedef void (*cake_setting_fn)(const cake_setting_t *setting, void *arg);
+
+/* Calls fn for each setting that applies to this node, and for each value that the cluster stores for its servers,
+ * except passwords. The call needs no majority. The node's Redis port must not close during this call or the next one.
+ *
+ * Returns 0, CAKE_EINVAL, CAKE_ENOMEM or CAKE_ECLOSED. */
+CAKE_API int cake_instance_list_settings(cake_instance_t *instance, cake_setting_fn fn, void *arg);
+
+/* Stores the value of a setting in the cluster, and waits until all live servers and instances have applied it. A
+ * stored value overrides the options of every node. If value is NULL, the call deletes the stored value.
+ *
+ * Returns 0 or one of these errors. Nothing has changed, unless the message says so.
+ *
+ * - CAKE_EINVAL or CAKE_ETOOBIG: The value is invalid, or a node could not honor it.
+ * - CAKE_ENOTFOUND: The setting does not exist, or it applies only to servers and no server is up.
+ * - CAKE_ECONFLICT: Another client has changed the setting concurrently, or the state of the cluster forbids the value.
+ * - CAKE_ENOTENOUGHNODES: A majority of the voters is not reachable.
+ * - CAKE_EVERSION: A member runs version 0.4.0 or older.
+ * - CAKE_EUNCERTAIN: The change may or may not take effect. Repeat the call.
+ * - CAKE_EBUSY, CAKE_ETIMEDOUT, CAKE_ENOMEM or CAKE_ECLOSED. */
+CAKE_API int cake_instance_set_setting(cake_instance_t *instance, const char *name, const char *value,
+                                       cake_cluster_outcome_t *outcome);
 
 /* This struct describes one backup or restore. Initialize it with CAKE_INSTANCE_JOB_INIT. */
 typedef struct cake_instance_job {

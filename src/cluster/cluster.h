@@ -5,8 +5,8 @@
  *   operations/      wait, forget, replicas, recover, and creating and copying keyspaces
  *   backup/          cake_backup and cake_restore
  *
- * config_replica.h replicates the users and the settings, and for_server.h offers the settings to the server. The other
- * files in this folder serve the three modules:
+ * config_replica.h replicates the users and the settings, and for_server.h offers the settings to the server.
+ * settings_request.h lets a server change a setting. The other files in this folder serve the three modules:
  *
  *   parts.c          finds the open parts                 shard_status.h   the state of the store's shards
  *   quorum_scan.c    scans that read a quorum             shard_port.h     the shards of the Redis port

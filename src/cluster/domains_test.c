@@ -65,16 +65,17 @@ static void voters_move_to_machines_that_join_later(void **state)
 
 static void a_pause_keeps_a_group_on_its_machine(void **state)
 {
-    const cake_cluster_operation_t operation = CAKE_CLUSTER_OPERATION_INIT;
+    const cake_cluster_operation_t pause = {sizeof pause, CAKE_CLUSTER_PAUSE_MOVES};
+    const cake_cluster_operation_t resume = {sizeof resume, CAKE_CLUSTER_RESUME_MOVES};
     test_cluster_t test = {0};
     operated_t paused = {0}, resumed = {0};
     open_on_one_machine(&test);
-    assert_int_equal(cake__cluster_pause_moves(node_of(&test, 1), &operation, on_operated, &paused), 0);
+    assert_int_equal(cake_cluster_operate_async(node_of(&test, 1), &pause, on_operated, &paused), 0);
     await(&test, &paused);
     add_node_on(&test, 4, "b");
     wait_ms(&test, 30000);
     assert_int_equal(group_voters(&test, "g"), set_of("123"));
-    assert_int_equal(cake__cluster_resume_moves(node_of(&test, 1), &operation, on_operated, &resumed), 0);
+    assert_int_equal(cake_cluster_operate_async(node_of(&test, 1), &resume, on_operated, &resumed), 0);
     wait_ms(&test, 30000);
     assert_int_equal(group_voters(&test, "g") & set_of("4"), set_of("4"));
     test_close(&test);

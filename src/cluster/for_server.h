@@ -1,6 +1,6 @@
 /* for_server.h lets the server keep its settings in the cluster. The settings are a replicated configuration
- * (config_replica.h) whose *body* only the server interprets. The server also stores the local copy itself, because it
- * needs the settings before it opens any data.
+ * (config_replica.h) whose *body* only the server and instances interpret. They also store the local copy themselves,
+ * because the server needs the settings before it opens any data.
  *
  * All functions block, and any thread except the event loop thread may call them. */
 #ifndef CAKE_CLUSTER_FOR_SERVER_H
@@ -10,6 +10,9 @@
 
 #define CAKE__CLUSTER_SETTINGS_MAX      (64u << 10) /* The limit applies to the body. */
 #define CAKE__CLUSTER_SETTINGS_WHY_TEXT 200u
+#define CAKE__SETTINGS_REASON_TEXT      600u /* A server's reason for refusing a change has this size. */
+/* A server changes settings for other nodes through this service (settings_request.h), and publishes this name. */
+#define CAKE__SETTINGS_SERVER "datacake.config"
 
 typedef struct cake__cluster_settings cake__cluster_settings_t;
 
@@ -52,14 +55,22 @@ void cake__cluster_settings_stop(cake__cluster_settings_t *settings);
 /* Frees the stopped settings, which may be NULL. Call this function before the store closes. */
 void cake__cluster_settings_free(cake__cluster_settings_t *settings);
 
+/* Finds a live server. Returns 0, CAKE_ENOTFOUND, CAKE_ENOMEM or CAKE_ECLOSED. */
+int cake__cluster_settings_find_server(cake_node_t *node, uint16_t *server_id);
+/* Lets that server set a setting, or unset it if `value` is NULL. After an error, `why` may have the reason. */
+int cake__cluster_settings_ask_server(cake_store_t *store, uint16_t server_id, const char *name, const char *value,
+                                      char why[CAKE__SETTINGS_REASON_TEXT]);
+
 /* These options of the store, the registers and the groups can change while the parts are open. */
 typedef struct cake__cluster_options {
-    uint64_t replace_after_ms; /* The value 0 selects the default. */
+    /* The first time applies to voters, and the second to the replicas of groups. The value 0 selects the default. */
+    uint64_t replace_after_ms, replace_replicas_after_ms;
     uint64_t max_tombstones;
     size_t max_value_bytes;
     bool has_manual_voters;
 } cake__cluster_options_t;
 
+int cake__cluster_get_options(cake_node_t *node, cake__cluster_options_t *options);
 int cake__cluster_set_options(cake_node_t *node, cake__cluster_options_t options);
 
 #endif

@@ -305,12 +305,37 @@ typedef struct {
     cake__cluster_options_t options;
 } options_change_t;
 
+static int get_options(void *arg)
+{
+    options_change_t *change = arg;
+    const cake__cluster_parts_t parts = cake__cluster_parts(change->node);
+    if (parts.store == NULL || parts.registers == NULL)
+        return CAKE_ECLOSED;
+    change->options = (cake__cluster_options_t){.replace_after_ms = parts.registers->options.replace_after_ms,
+                                                .replace_replicas_after_ms =
+                                                    parts.groups != NULL ? parts.groups->options.replace_after_ms : 0,
+                                                .max_tombstones = parts.store->options.max_tombstones,
+                                                .max_value_bytes = cake__store_value_limit(parts.store),
+                                                .has_manual_voters = parts.registers->options.is_manual};
+    return 0;
+}
+
+int cake__cluster_get_options(cake_node_t *node, cake__cluster_options_t *options)
+{
+    options_change_t change = {node};
+    const int err = cake__node_call(node, get_options, &change);
+    *options = change.options;
+    return err;
+}
+
 static int set_options(void *arg)
 {
     const options_change_t *change = arg;
     const cake__cluster_options_t *next = &change->options;
     const cake__cluster_parts_t parts = cake__cluster_parts(change->node);
-    const uint64_t replace_after_ms = next->replace_after_ms != 0 ? next->replace_after_ms : CAKE__REPLACE_AFTER_MS;
+    const uint64_t replace_after_ms = next->replace_replicas_after_ms != 0 ? next->replace_replicas_after_ms
+                                      : next->replace_after_ms != 0        ? next->replace_after_ms
+                                                                           : CAKE__REPLACE_AFTER_MS;
     if (parts.store != NULL) {
         parts.store->options.max_tombstones = next->max_tombstones;
         cake__store_set_value_limit(parts.store, next->max_value_bytes);

@@ -13,6 +13,7 @@
  *   DIR/strong       the numbers of the Redis databases whose keys are in mode strong (conversion/record.h)
  *   DIR/programs     an empty file, which says that a restore has brought the groups of programs to this server
  *   DIR/seeds        the addresses that `datacake redis --join` has named, one per line
+ *   DIR/settings     the node's copy of the cluster settings (settings_file.h)
  *   DIR/diverged/    up to three backups of a replica of those databases that differed from the other replicas
  *   DIR/unfinished   only in copies that are being made or were cut short (draft.h): no node starts there
  *   DIR/backup-ID.tmp/

@@ -6,9 +6,11 @@
  *   backends.h  the storage backends                                  chunks.h     the sharded keyspaces of a backup
  *   instance.c  opening a node with all its parts                     snapshot.h   copying and checking databases
  *   instance_backup.c   the backups and restores of programs          json.h       the JSON of the manifests
- *                                                                     digest.h     SHA-256
+ *   instance_settings.c the cluster settings of programs              digest.h     SHA-256
+ *   follower.h  applying those settings                               settings_file.h   their copy on disk
+ *   settings/   the table of all settings
  *
- * The layer calls the operating system directly, and all its functions block. */
+ * The layer calls the operating system directly, and its functions block, except those of the follower. */
 #ifndef CAKE_DATADIR_FOR_SERVER_H
 #define CAKE_DATADIR_FOR_SERVER_H
 
@@ -16,6 +18,7 @@
 #include "datadir/backends.h"
 #include "datadir/digest.h"
 #include "datadir/place.h"
+#include "datadir/settings_file.h"
 #include "datadir/snapshot.h"
 
 #endif

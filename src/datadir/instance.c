@@ -202,6 +202,20 @@ static int open_groups(opening_t *opening)
     return explain(opening, "groups", err);
 }
 
+static int follow_settings(opening_t *opening)
+{
+    cake__instance_t *instance = opening->instance;
+    const char *dir = instance->has_directory ? instance->directory.path : NULL;
+    instance->follower = (cake__settings_follower_t){instance->parts.node, instance->parts.store, &instance->log, dir};
+    const int err = cake__settings_follower_start(&instance->follower);
+    if (err != CAKE_ECORRUPT)
+        return explain(opening, "settings", err);
+    return cake__outcome_say(&opening->outcome, err,
+                             "%s/" CAKE__DATADIR_SETTINGS " is damaged, or from a newer version; move the file away, "
+                             "and the node copies the settings from the other nodes",
+                             dir);
+}
+
 static int open_parts(opening_t *opening)
 {
     cake__instance_t *instance = opening->instance;
@@ -217,7 +231,9 @@ static int open_parts(opening_t *opening)
         err = record_owner(opening);
     if (err == 0)
         err = open_registers(opening);
-    return err == 0 && opening->options.groups != NULL ? open_groups(opening) : err;
+    if (err == 0 && opening->options.groups != NULL)
+        err = open_groups(opening);
+    return err != 0 ? err : follow_settings(opening);
 }
 
 int cake_instance_open(const cake_instance_options_t *options, cake_instance_t **instance,

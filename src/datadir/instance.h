@@ -6,12 +6,14 @@
 
 #include "cluster/outcome.h"
 #include "datadir/datadir.h"
+#include "datadir/follower.h"
 
 typedef struct cake__instance {
     cake_instance_t parts; /* This member is first, so that the program's pointer leads to the struct. */
     bool has_directory;
     cake__datadir_t directory;
     cake_log_t log; /* The backends use this copy of the node's hook. */
+    cake__settings_follower_t follower;
 } cake__instance_t;
 
 #endif

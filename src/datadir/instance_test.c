@@ -74,6 +74,66 @@ static void bad_settings_create_nothing(void **state)
     assert_false(cake__datadir_has(".", "data"));
 }
 
+static void describe_value_limit(const cake_setting_t *setting, void *text)
+{
+    if (strcmp(setting->name, "max-value-mib") == 0)
+        snprintf(text, 32, "%s%s", setting->value, setting->is_stored ? ", stored" : "");
+}
+
+static void expect_value_limit(cake_instance_t *instance, const char *expected, int err)
+{
+    static const char large[(1 << 20) + 1];
+    char text[32] = "";
+    assert_int_equal(cake_instance_list_settings(instance, describe_value_limit, text), 0);
+    assert_string_equal(text, expected);
+    assert_int_equal(cake_store_put(instance->store, "files", cake_key_str("k"), large, sizeof large, CAKE_NONE), err);
+}
+
+static cake_instance_t *open_voter(const char *path)
+{
+    const cake_cluster_operation_t wait = {sizeof wait, CAKE_CLUSTER_WAIT};
+    cake_instance_t *instance = open_ready(path);
+    assert_int_equal(cake_cluster_operate(instance->node, &wait, NULL), 0);
+    return instance;
+}
+
+static void a_stored_setting_overrides_the_options(void **state)
+{
+    cake_instance_t *instance = open_voter("data");
+    expect_value_limit(instance, "16", 0);
+    assert_int_equal(cake_instance_set_setting(instance, "max-value-mib", "1", NULL), 0);
+    assert_true(cake__datadir_has("data", CAKE__DATADIR_SETTINGS));
+    expect_value_limit(instance, "1, stored", CAKE_ETOOBIG);
+    assert_int_equal(cake_instance_set_setting(instance, "max-value-mib", "513", NULL), CAKE_EINVAL);
+    assert_int_equal(cake_instance_close(instance), 0);
+
+    instance = open_voter("data");
+    expect_value_limit(instance, "1, stored", CAKE_ETOOBIG);
+    assert_int_equal(cake_instance_set_setting(instance, "max-value-mib", NULL, NULL), 0);
+    expect_value_limit(instance, "16", 0);
+    assert_int_equal(cake_instance_close(instance), 0);
+}
+
+static int count_copy(cake__settings_copy_t copy, void *count)
+{
+    ++*(int *)count;
+    return 0;
+}
+
+static void a_program_keeps_the_key_of_a_server(void **state)
+{
+    char key[CAKE__SETTINGS_KEY_TEXT];
+    int count = 0;
+    assert_int_equal(cake_instance_close(open_voter("data")), 0);
+    assert_int_equal(cake__settings_file_write("data", (cake__settings_copy_t){1, cake_slice_str("{}")}, "a2V5"), 0);
+    cake_instance_t *instance = open_voter("data");
+    assert_int_equal(cake_instance_set_setting(instance, "acceptors", "manual", NULL), 0);
+    assert_int_equal(cake_instance_close(instance), 0);
+    assert_int_equal(cake__settings_file_read("data", key, count_copy, &count), 0);
+    assert_string_equal(key, "a2V5");
+    assert_int_equal(count, 1);
+}
+
 /* The job is canceled when it has reported a given number of steps. */
 static void count_step(const char *message, void *steps_left)
 {
@@ -386,6 +446,8 @@ int main(void)
     const struct CMUnitTest tests[] = {
         IN_SCRATCH(a_directory_belongs_to_one_node),
         IN_SCRATCH(bad_settings_create_nothing),
+        IN_SCRATCH(a_stored_setting_overrides_the_options),
+        IN_SCRATCH(a_program_keeps_the_key_of_a_server),
         IN_SCRATCH(a_canceled_job_leaves_nothing),
         IN_SCRATCH(a_marker_alone_does_not_make_a_draft),
         IN_SCRATCH(a_late_job_keeps_the_files_of_a_finished_job),

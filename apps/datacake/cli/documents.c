@@ -265,7 +265,7 @@ static int run_expire(const args_t *args)
     if (status == 0 && place.operand_count == 1 && !find_collection(args, &root, &key))
         status = fail(args, EXIT_USAGE,
                       "a KEY is required; to set the TTL of a whole collection, use --map, --set or --sorted");
-    if (status == 0 && !is_never && args_read_number("ttl", time, 1, CAKE_TTL_MAX_MS / 1000, &ttl_s) != 0)
+    if (status == 0 && !is_never && cake__flag_read_number("ttl", time, 1, CAKE_TTL_MAX_MS / 1000, &ttl_s) != 0)
         status =
             fail(args, EXIT_USAGE,
                  "TIME must be a number of seconds, a duration such as 30m, 12h or 7d, or never, not \"%s\"", time);

@@ -167,7 +167,7 @@ static int read_value_limit(keyspace_t *keyspace)
     for (size_t i = 0; i < json_array_size(settings); i++) {
         const json_t *setting = json_array_get(settings, i);
         if (strcmp(text_of(setting, "name"), "max-value-mib") == 0)
-            (void)args_read_number("-mib", text_of(setting, "value"), 1, UINT32_MAX, &mib);
+            (void)cake__flag_read_number("-mib", text_of(setting, "value"), 1, UINT32_MAX, &mib);
     }
     json_decref(root);
     response_free(&response);

@@ -65,7 +65,7 @@ static void add_flag(launch_t *launch, const char *name, const char *format, va_
 static void add_flag(launch_t *launch, const char *name, const char *format, va_list list)
 {
     const char *value = keep(launch, format, list);
-    const flag_t *flag = serve_flag_find(name);
+    const flag_t *flag = cake__flag_find(name);
     if (value != NULL)
         launch->status = args_add(&launch->args, flag, value, choose_line(&launch->args, flag));
 }
@@ -113,7 +113,7 @@ static int read_flag(launch_t *launch, char *const *words, size_t count, size_t 
 {
     char name[64], *attached = strpbrk(words[0], "= ");
     (void)snprintf(name, sizeof name, "%.*s", (int)strcspn(words[0] + 2, "= "), words[0] + 2);
-    const flag_t *flag = serve_flag_find(name);
+    const flag_t *flag = cake__flag_find(name);
     const directive_t *directive = directive_find(name);
     const bool has_one_value =
         flag != NULL ? flag->value != NULL : directive != NULL && directive_has_one_value(directive);
@@ -222,7 +222,7 @@ static int run(const args_t *given)
             return EXIT_DONE;
         }
     }
-    const command_t command = {.name = given->command->name, .flags = serve_flags};
+    const command_t command = {.name = given->command->name, .flags = cake__flags};
     launch_t launch = {.args = {.command = &command},
                        .front = {.announces_redis = true, .redis.shut_down = request_stop}};
     int status = read_arguments(&launch, given->operands, given->operand_count);
@@ -234,7 +234,7 @@ static int run(const args_t *given)
     return status;
 }
 
-/* The table serves only the help. directives.c and serve_flags.c list all flags. */
+/* The table serves only the help. directives.c and the table of settings list all flags. */
 static const flag_t flags[] = {
     {"port", "N",
      "The Redis port. The port for other nodes is N + 622, and the HTTP port is N + 1622. Default: 6379, and therefore "

@@ -9,7 +9,7 @@
 
 #include "redis_server/conf.h"
 #include "server/front.h"
-#include "server/options/serve_flags.h"
+#include "command.h"
 
 typedef struct launch {
     args_t args; /* These are the flags for `serve`. */

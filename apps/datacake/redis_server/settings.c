@@ -16,7 +16,7 @@ static void translate_text(launch_t *launch, setting_t setting, const char *flag
 /* Redis accepts larger values than Datacake. Such a value asks for as much as possible. */
 static void translate_number(launch_t *launch, setting_t setting, const char *flag, uint64_t less)
 {
-    const uint64_t most = serve_flag_find(flag)->most;
+    const uint64_t most = cake__flag_find(flag)->most;
     const char *value = redis_conf_get(&launch->conf, setting, NULL);
     if (value == NULL)
         return;
@@ -29,7 +29,7 @@ static void translate_number(launch_t *launch, setting_t setting, const char *fl
 /* The port reads some of these directives itself (translate_port_values). */
 static void translate_equivalents(launch_t *launch)
 {
-    for (const flag_t *flag = serve_flags; flag->name != NULL; flag++) {
+    for (const flag_t *flag = cake__flags; flag->name != NULL; flag++) {
         const directive_t *directive = flag->redis_names[0] == NULL ? NULL : directive_find(flag->redis_names[0]);
         if (directive == NULL || directive->kind == DIRECTIVE_OF_PORT)
             continue;
@@ -66,7 +66,7 @@ static void translate_port_values(launch_t *launch)
     cake__redis_extras_t *extras = &launch->front.redis;
     for (size_t i = 0; i < launch->conf.port_value_count; i++) {
         const cake__redis_setting_t *setting = launch->conf.port_values[i].setting;
-        const flag_t *flag = serve_flag_of_directive(setting->name);
+        const flag_t *flag = cake__flag_of_directive(setting->name);
         if (flag != NULL && args_has(&launch->args, flag->name))
             continue;
         const cake__redis_value_t value = {setting, fit_value(launch, setting, launch->conf.port_values[i].text)};
@@ -81,7 +81,7 @@ static void translate_port_values(launch_t *launch)
 /* Redis never aborts a script, so lua-time-limit can only raise the time after which Datacake does. */
 static void translate_script_timeout(launch_t *launch)
 {
-    const flag_t *flag = serve_flag_find("redis-script-timeout-ms");
+    const flag_t *flag = cake__flag_find("redis-script-timeout-ms");
     const uint64_t limit_ms = server_front_lua_time_limit(&launch->front);
     if (limit_ms > strtoull(flag->fallback, NULL, 10))
         launch_default(launch, flag->name, "%llu", (unsigned long long)limit_ms);

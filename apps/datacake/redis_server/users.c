@@ -16,7 +16,7 @@
 bool launch_has_cluster_key(const launch_t *launch)
 {
     return launch->front.has_cluster_key || args_has(&launch->args, "cluster-key") ||
-           getenv(SECURITY_KEY_VARIABLE) != NULL;
+           getenv(CAKE__KEY_VARIABLE) != NULL;
 }
 
 /* ---- ACL users --------------------------------------------------------------------------------------------------- */

@@ -124,7 +124,7 @@ static json_t *describe_ports(const configuration_source_t *source)
     const args_t *args = source->args;
     const bool has_users = source->redis->users != NULL, has_redis_users = has_users || source->has_acl_login;
     const bool has_cluster_key =
-        source->has_derived_key || args_has(args, "cluster-key") || getenv(SECURITY_KEY_VARIABLE) != NULL;
+        source->has_derived_key || args_has(args, "cluster-key") || getenv(CAKE__KEY_VARIABLE) != NULL;
     json_t *ports = json_object();
     add_port(ports, "listen", source->listen_address, has_cluster_key || args_has(args, "tls-cert"), has_cluster_key);
     add_port(ports, "http", source->http_address, has_users || args_has(args, "http-token"),

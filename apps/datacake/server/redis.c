@@ -124,8 +124,8 @@ static int read_consistent_flags(const args_t *args, redis_flags_t *out)
             return fail(args, EXIT_USAGE, "--%s requires a consistent database, such as --redis-db 0=consistent",
                         flags[i]);
     const char *size = args_value(args, "redis-maxmemory", "0");
-    const uint64_t most_mib = serve_flag_find("redis-maxmemory")->most;
-    if (args_read_number("-mib", size, 0, most_mib, &out->max_memory_mib) != 0)
+    const uint64_t most_mib = cake__flag_find("redis-maxmemory")->most;
+    if (cake__flag_read_number("-mib", size, 0, most_mib, &out->max_memory_mib) != 0)
         return fail(args, EXIT_USAGE,
                     "--redis-maxmemory must be a number of MiB up to %u, or a size such as 512mb or 4gb, not \"%s\"",
                     (unsigned)most_mib, size);

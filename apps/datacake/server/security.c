@@ -104,15 +104,15 @@ static int read_key_file(security_t *security, const char *path)
 
 static int read_keys(security_t *security, const args_t *args)
 {
-    const char *path = args_value(args, "cluster-key", NULL), *given = getenv(SECURITY_KEY_VARIABLE);
+    const char *path = args_value(args, "cluster-key", NULL), *given = getenv(CAKE__KEY_VARIABLE);
     if (path != NULL)
         return read_key_file(security, path);
     if (given == NULL)
         return 0;
     char text[KEYS_TEXT_MAX + 1];
     int len = snprintf(text, sizeof(text), "%s", given);
-    int err = len > (int)KEYS_TEXT_MAX ? wrong(security, SECURITY_KEY_VARIABLE " is too long")
-                                       : security_parse_keys(security, SECURITY_KEY_VARIABLE, text);
+    int err = len > (int)KEYS_TEXT_MAX ? wrong(security, CAKE__KEY_VARIABLE " is too long")
+                                       : security_parse_keys(security, CAKE__KEY_VARIABLE, text);
     explicit_bzero(text, sizeof(text));
     return err;
 }

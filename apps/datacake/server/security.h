@@ -6,7 +6,6 @@
 #include <datacake/node.h>
 
 #include "command.h"
-#include "server/options/serve_flags.h"
 #include "server/http/certificate.h"
 #include "common/log.h"
 

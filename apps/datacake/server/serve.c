@@ -3,6 +3,7 @@
 #include "conversion/record.h"
 #include "server/configuration.h"
 #include "server/admin/report.h"
+#include "server/admin/settings_service.h"
 #include "server/addresses.h"
 #include "server/check.h"
 #include "server/faults.h"
@@ -10,7 +11,7 @@
 #include "server/http/relay.h"
 #include "datadir/for_server.h"
 #include "server/routes.h"
-#include "server/options/serve_flags.h"
+#include "command.h"
 #include "server/server.h"
 #include "server/settings_file.h"
 #include "server/systemd.h"
@@ -86,7 +87,7 @@ static int open_data(server_t *server)
     if (path != NULL && seeds->len > 0 && cake__datadir_write_file(path, CAKE__DATADIR_SEEDS, seeds->data) != 0)
         return fail(args, EXIT_OTHER, "cannot write %s/" CAKE__DATADIR_SEEDS ": %s", path, strerror(errno));
     if (server_save_settings(server, &server->settings.applied, &server->settings.ring) != 0)
-        return fail(args, EXIT_OTHER, "cannot write %s/" SETTINGS_FILE ": %s", path, strerror(errno));
+        return fail(args, EXIT_OTHER, "cannot write %s/" CAKE__DATADIR_SETTINGS ": %s", path, strerror(errno));
     int status =
         is_in_memory(server) ? 0 : groups_check_modes(args, server->datadir.path, &server->redis, &server->log);
     if (status != 0)
@@ -179,8 +180,8 @@ static int open_store(server_t *server)
 {
     cake_store_options_t options = CAKE_STORE_OPTIONS_INIT;
     options.timeout_ms = server->timeout_ms;
-    options.max_value_bytes = server->max_document_mib << 20;
-    options.max_tombstones = server->max_tombstones;
+    options.max_value_bytes = server->options.max_value_bytes;
+    options.max_tombstones = server->options.max_tombstones;
     options.capacity_bytes = server->capacity_mib << 20;
     options.machine_name = server->machine_name;
     options.tombstone_min_age_ms = server->max_process_mib != 0 ? 1000 : 0; /* Tombstones use a part of the limit. */
@@ -215,9 +216,9 @@ static int open_registers(server_t *server)
                  path);
     options.store = server->store;
     options.timeout_ms = server->timeout_ms;
-    options.is_manual = server->has_manual_acceptors;
+    options.is_manual = server->options.has_manual_voters;
     options.patience_ms = server->patience_s * 1000;
-    options.replace_after_ms = server->replace_after_s * 1000;
+    options.replace_after_ms = server->options.replace_after_ms;
     options.place = place.number;
     err = cake_registers_open(server->node, server->storage, &options, &server->registers);
     if (err != 0)
@@ -261,7 +262,7 @@ int server_describe_configuration(server_t *server)
         .http_address = server->http_address,
         .max_value_mib = server->max_value_mib,
         .wanted_files = server->wanted_files,
-        .has_manual_acceptors = server->has_manual_acceptors,
+        .has_manual_acceptors = server->options.has_manual_voters,
         .has_derived_key = server->front->has_cluster_key,
         .has_acl_login = server->front->acl.summary.requires_login,
     };
@@ -291,7 +292,7 @@ static int start_http(server_t *server)
         .routes = http_routes,
         .route_count = http_route_count,
         .log = &server->log,
-        .max_value_bytes = server->max_document_mib << 20,
+        .max_value_bytes = server->options.max_value_bytes,
         .max_body_bytes = server->max_body_mib << 20,
         .max_connections = (uint32_t)server->max_connections,
         .max_workers = server->max_workers,
@@ -315,6 +316,8 @@ static int start_http(server_t *server)
     }
     if (err == 0)
         err = report_service_start(server->http);
+    if (err == 0)
+        err = settings_service_start(server->http);
     if (err == 0)
         err = relay_service_start(server->http);
     if (err != 0 && cake_node_is_duplicate(server->node))
@@ -365,6 +368,7 @@ static void stop(server_t *server)
     cake__cluster_settings_stop(server->settings.replica);
     http_quiesce(server->http); /* /metrics reads from the Redis port. */
     report_service_stop(server->http);
+    settings_service_stop(server->http);
     cake__cluster_settings_free(server->settings.replica);
     cake_redis_close(server->redis.redis);
     cake_groups_close(server->redis.groups);
@@ -529,6 +533,6 @@ const command_t serve_command = {
                "standard error. SIGINT or SIGTERM shuts the node down gracefully. SIGHUP reloads cluster keys,\n"
                "certificates, HTTP tokens and users.\n\n"
                "To validate a configuration before a start or a restart, add --check.",
-    .flags = serve_flags,
+    .flags = cake__flags,
     .run = run,
 };

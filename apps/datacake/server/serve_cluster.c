@@ -124,7 +124,7 @@ int server_blame_settings(const server_t *server, int status)
         return status;
     return fail(server->args, status,
                 "the settings that the cluster has stored override the flags; see them with datacake config on another "
-                "node, or start with the flags alone after moving the file " SETTINGS_FILE
+                "node, or start with the flags alone after moving the file " CAKE__DATADIR_SETTINGS
                 " out of the data directory");
 }
 
@@ -164,14 +164,14 @@ static bool check_values(void *arg, const cluster_setting_t *setting, const json
     const server_t *server = arg;
     server_t *candidate = read_candidate(server, values, why);
     int status = candidate == NULL ? EXIT_USAGE : 0;
-    if (status == 0 && setting->kind == KIND_BACKUP)
+    if (status == 0 && setting->kind == CAKE__FLAG_BACKUP)
         status = backup_schedule_check(candidate->args, is_in_memory(server));
-    if (status == 0 && setting->kind == KIND_BACKUP)
+    if (status == 0 && setting->kind == CAKE__FLAG_BACKUP)
         status = backup_schedule_check_directory(candidate->args);
-    if (status == 0 && setting->kind == KIND_DATABASE) /* The records decide whether the value may be stored. */
+    if (status == 0 && setting->kind == CAKE__FLAG_DATABASE) /* The records decide whether the value may be stored. */
         candidate->redis.stored_dbs &= ~(1u << cluster_setting_db(setting));
-    if (status == 0 && (setting->kind == KIND_DATABASE || setting->kind == KIND_PREFIXES))
-        status = server_check_modes(server, candidate, setting->kind == KIND_DATABASE && !is_preview);
+    if (status == 0 && (setting->kind == CAKE__FLAG_DATABASE || setting->kind == CAKE__FLAG_PREFIXES))
+        status = server_check_modes(server, candidate, setting->kind == CAKE__FLAG_DATABASE && !is_preview);
     free_candidate(candidate);
     return status == 0;
 }
@@ -183,7 +183,7 @@ uint64_t server_front_lua_time_limit(const server_front_t *front)
     uint64_t limit_ms = 0;
     for (const cake__redis_value_t *value = front->redis.values; value < front->redis.values + front->redis.value_count;
          value++) {
-        if (serve_flag_of_directive(value->setting->name) == serve_flag_find(SCRIPT_TIMEOUT))
+        if (cake__flag_of_directive(value->setting->name) == cake__flag_find(SCRIPT_TIMEOUT))
             limit_ms = strtoull(value->text, NULL, 10);
     }
     return limit_ms;
@@ -214,22 +214,38 @@ static int apply_redis_flags(server_t *server, const server_t *candidate, const 
     return err;
 }
 
+/* A Redis client must neither learn nor choose where the node writes files, so CONFIG lacks backup-to. */
+static int offer_to_clients(cake_redis_t *redis, const args_t *args)
+{
+    text_t pairs = TEXT_INIT(0);
+    CLUSTER_SETTINGS_FOR_EACH(setting)
+    {
+        if (setting->flag == NULL || strcmp(setting->name, "backup-to") == 0)
+            continue;
+        text_append(&pairs, setting->name, strlen(setting->name) + 1);
+        (void)cluster_setting_read(setting, args, &pairs);
+        text_append(&pairs, "", 1);
+    }
+    const int err =
+        pairs.failed ? CAKE_ENOMEM : cake__redis_set_cluster_settings(redis, (cake_slice_t){pairs.data, pairs.len});
+    text_free(&pairs);
+    return err;
+}
+
 static int apply_flags(server_t *server, server_t *candidate, const json_t *values, char problem[ARGS_MESSAGE_MAX])
 {
-    const cake__cluster_options_t options = {.replace_after_ms = candidate->replace_after_s * 1000,
-                                             .max_tombstones = candidate->max_tombstones,
-                                             .max_value_bytes = candidate->max_document_mib << 20,
-                                             .has_manual_voters = candidate->has_manual_acceptors};
     int err = server->redis.redis == NULL ? 0 : server_apply_modes(server, candidate, values);
     const bool refuses_modes = err == CAKE_EINVAL;
     if (err == 0 || refuses_modes)
-        err = cake__cluster_set_options(server->node, options);
+        err = cake__cluster_set_options(server->node, candidate->options);
     if (err == 0 && server->redis.redis != NULL)
         err = apply_redis_flags(server, candidate, values);
+    if (err == 0 && server->redis.redis != NULL)
+        err = offer_to_clients(server->redis.redis, candidate->args);
     if (err == 0) {
-        http_set_max_value(server->http, options.max_value_bytes);
+        http_set_max_value(server->http, candidate->options.max_value_bytes);
         server->max_value_mib = candidate->max_value_mib;
-        server->has_manual_acceptors = candidate->has_manual_acceptors;
+        server->options = candidate->options;
         err = server_describe_configuration(server);
     }
     /* The schedule opens its location for each attempt, so it also runs while the credentials are missing. */

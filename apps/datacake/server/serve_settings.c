@@ -8,7 +8,6 @@
 #include <unistd.h>
 
 #define NAME_MAX_BYTES 63u
-#define VALUE_MAX_MIB  46u /* of the 48 that the store takes at once, as with a bulk's other lines */
 
 static int read_tokens(server_t *server)
 {
@@ -54,24 +53,30 @@ static int read_numbers(server_t *server)
     return 0;
 }
 
+/* Without --replace-after, the registers choose a time that also depends on --acceptors-patience-s. */
+static int read_options(server_t *server)
+{
+    const args_t *args = server->args;
+    char rule[CAKE__FLAG_RULE_TEXT];
+    for (const flag_t *flag = cake__flags; flag->name != NULL; flag++) {
+        const char *text = flag->kind == CAKE__FLAG_OPTION ? args_setting(args, flag->name) : NULL;
+        if (text != NULL && !cake__flag_read_option(flag, text, &server->options, rule))
+            return fail(args, EXIT_USAGE, "--%s must be %s, not \"%s\"", flag->name, rule, text);
+    }
+    if (!args_has(args, "replace-after"))
+        server->options.replace_after_ms = server->options.replace_replicas_after_ms = 0;
+    return 0;
+}
+
 int server_read_cluster_flags(server_t *server)
 {
     const args_t *args = server->args;
-    const char *acceptors = args_setting(args, "acceptors");
-    server->has_manual_acceptors = strcasecmp(acceptors, "manual") == 0;
-    if (!server->has_manual_acceptors && strcasecmp(acceptors, "auto") != 0)
-        return fail(args, EXIT_USAGE, "--acceptors must be auto or manual, not \"%s\"; see: datacake help acceptors",
-                    acceptors);
-    if (args_setting_number(args, "max-value-mib", &server->max_value_mib) != 0 ||
-        (args_has(args, "replace-after") &&
-         args_setting_number(args, "replace-after", &server->replace_after_s) != 0) ||
-        args_setting_number(args, "max-tombstones", &server->max_tombstones) != 0)
+    if (read_options(server) != 0 || args_setting_number(args, "max-value-mib", &server->max_value_mib) != 0)
         return EXIT_USAGE;
-    server->max_document_mib = server->max_value_mib < VALUE_MAX_MIB ? server->max_value_mib : VALUE_MAX_MIB;
     server->redis.max_string_mib = server->max_value_mib;
     server->redis.keeps_groups = server->merged.keeps_groups;
     server->redis.stored_dbs = server->merged.stored_dbs;
-    if (server->max_body_mib < server->max_document_mib)
+    if (server->max_body_mib << 20 < server->options.max_value_bytes)
         return fail(args, EXIT_USAGE, "--max-body-mib must be at least --max-value-mib");
     return backup_schedule_read(args, &server->backups) != 0 ? EXIT_USAGE : redis_read(args, &server->redis);
 }

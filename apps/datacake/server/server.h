@@ -46,10 +46,9 @@ typedef struct server {
     cake_registers_t *registers; /* NULL: there was no room for them */
     unsigned max_workers;
     backup_settings_t backups;
-    bool has_manual_acceptors;
-    uint64_t max_tombstones;
-    uint64_t patience_s, replace_after_s; /* 0: the default */
-    uint64_t bootstrap_expect;            /* as in cake_node_config_t */
+    cake__cluster_options_t options;
+    uint64_t patience_s;       /* 0: the default */
+    uint64_t bootstrap_expect; /* as in cake_node_config_t */
     http_t *http;
     backup_schedule_t *backup_schedule;
     diagnosis_t diagnosis;
@@ -71,8 +70,7 @@ typedef struct server {
     redis_modes_t *kept_modes;
     bool are_modes_due; /* The latest change of the modes has failed. */
     char redis_address[CAKE_ADDR_TEXT_MAX];
-    const char *scheme;        /* http, or https by that certificate */
-    uint64_t max_document_mib; /* Only the strings of consistent databases may be larger, up to max_value_mib. */
+    const char *scheme; /* http, or https by that certificate */
     uint64_t node_id, lanes, timeout_ms, max_memory_mib, max_process_mib, max_value_mib, max_body_mib, max_connections,
         idle_s, drain_s;
 } server_t;

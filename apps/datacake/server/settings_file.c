@@ -4,100 +4,58 @@
 #include "common/json_fields.h"
 #include "datadir/for_server.h"
 
-#include <errno.h>
 #include <stdio.h>
 #include <unistd.h>
 
-#define FORMAT         1
-#define FILE_MAX_BYTES (2 * CAKE__CLUSTER_SETTINGS_MAX)
-#define FETCH_MS       2000u /* No further seed is asked after this time. */
+#define FETCH_MS 2000u /* No further seed is asked after this time. */
 
-static void open_stored_ring(const json_t *file, password_ring_t *ring)
+static void open_stored_ring(const char *encoded, const json_t *values, password_ring_t *ring)
 {
-    const char *encoded = text_of(file, "key"), *sealed = text_of(json_object_get(file, "values"), PASSWORD_SETTING);
     password_ring_t stored = {1};
     text_t key = TEXT_INIT(0);
     if (ring->count > 0 && base64_decode(&key, encoded, strlen(encoded)) == 0 && key.len == CAKE_CLUSTER_KEY_LEN) {
         memcpy(stored.credentials[0].key, key.data, key.len);
-        if (ring_follow(&stored, sealed))
+        if (ring_follow(&stored, text_of(values, PASSWORD_SETTING)))
             *ring = stored;
     }
     explicit_bzero(&stored, sizeof stored);
     text_free_secret(&key);
 }
 
-static bool has_only_strings(json_t *values)
-{
-    const char *name;
-    json_t *value;
-    json_object_foreach(values, name, value)
-    {
-        if (!json_is_string(value))
-            return false;
-    }
-    return json_is_object(values);
-}
-
 int settings_file_read(const args_t *args, const char *dir, stored_settings_t *stored, password_ring_t *ring)
 {
-    char path[CAKE__DATADIR_PATH_MAX + 32], why[PLAIN_MESSAGE_MAX] = "it is damaged, or from a newer version";
-    text_t text = TEXT_INIT(0);
-    (void)snprintf(path, sizeof path, "%s/" SETTINGS_FILE, dir);
-    if (access(path, F_OK) != 0 && (errno == ENOENT || access(dir, X_OK) != 0))
-        return 0; /* Opening the data directory reports an error that concerns the whole directory. */
-    char read_error[PLAIN_MESSAGE_MAX];
-    const int err = plain_read_file(path, FILE_MAX_BYTES, &text, read_error);
-    json_t *file = err == 0 ? json_loadb(text.data, text.len, 0, NULL) : NULL,
-           *values = json_object_get(file, "values");
-    const bool is_valid =
-        number_of(file, "format") == FORMAT && number_of(file, "revision") > 0 && has_only_strings(values);
-    if (is_valid) {
-        json_decref(stored->values);
-        *stored = (stored_settings_t){(uint64_t)number_of(file, "revision"), json_incref(values)};
-        open_stored_ring(file, ring);
-    }
-    const bool lacks_password = is_valid && ring->count == 0 && json_object_get(file, "key") != NULL;
-    json_decref(file);
-    text_free_secret(&text);
+    char key[CAKE__SETTINGS_KEY_TEXT];
+    const int err = cake__settings_file_read(dir, key, stored_settings_decode, stored);
+    const bool lacks_password = err == 0 && ring->count == 0 && key[0] != '\0';
+    if (err == 0)
+        open_stored_ring(key, stored->values, ring);
+    explicit_bzero(key, sizeof key);
     if (lacks_password)
         return fail(args, EXIT_USAGE,
                     "the cluster has stored a password, so this node still needs requirepass; to run it without one, "
-                    "delete the member \"key\" from %s",
-                    path);
-    return is_valid ? 0
-                    : fail(args, EXIT_OTHER,
-                           "cannot read %s: %s; move the file away, and the node starts with its flags and then copies "
-                           "the settings from the other nodes",
-                           path, err != 0 ? read_error : why);
-}
-
-/* A node with a full disk must still start, so an unchanged file is not written again. */
-static bool is_unchanged(const char *dir, const text_t *text)
-{
-    char path[CAKE__DATADIR_PATH_MAX + 32], why[PLAIN_MESSAGE_MAX];
-    text_t old = TEXT_INIT(0);
-    (void)snprintf(path, sizeof path, "%s/" SETTINGS_FILE, dir);
-    const bool is_equal = plain_read_file(path, FILE_MAX_BYTES, &old, why) == 0 && old.len == text->len &&
-                          memcmp(old.data, text->data, old.len) == 0;
-    text_free_secret(&old);
-    return is_equal;
+                    "delete the member \"key\" from %s/" CAKE__DATADIR_SETTINGS,
+                    dir);
+    if (err == 0 || err == CAKE_ENOTFOUND)
+        return 0;
+    return fail(args, EXIT_OTHER,
+                "cannot read %s/" CAKE__DATADIR_SETTINGS ": %s; move the file away, and the node starts with its flags "
+                "and then copies the settings from the other nodes",
+                dir,
+                err == CAKE_ECORRUPT || err == CAKE_EPARSE ? "it is damaged, or from a newer version"
+                                                           : cake_strerror(err));
 }
 
 int settings_file_write(const char *dir, const stored_settings_t *stored, const password_ring_t *ring)
 {
-    text_t text = TEXT_INIT(0);
-    text_printf(&text, "{\"format\":%d,\"revision\":%llu,\"values\":", FORMAT, (unsigned long long)stored->revision);
-    text_json(&text, stored->values);
-    if (ring->count > 0 && json_object_get(stored->values, PASSWORD_SETTING) != NULL) {
-        text_add(&text, ",\"key\":\"");
-        base64_encode(&text, ring->credentials[0].key, CAKE_CLUSTER_KEY_LEN);
-        text_add(&text, "\"");
-    }
-    text_add(&text, "}\n");
-    int err = text.failed ? CAKE_ENOMEM : 0;
-    if (err == 0 && !is_unchanged(dir, &text))
-        err = cake__datadir_write_file(dir, SETTINGS_FILE, text.data);
-    text_free_secret(&text);
+    text_t body = TEXT_INIT(0), key = TEXT_INIT(0);
+    text_json(&body, stored->values);
+    if (ring->count > 0 && json_object_get(stored->values, PASSWORD_SETTING) != NULL)
+        base64_encode(&key, ring->credentials[0].key, CAKE_CLUSTER_KEY_LEN);
+    const cake__settings_copy_t copy = {stored->revision, {body.data, body.len}};
+    const int err =
+        body.failed || key.failed ? CAKE_ENOMEM : cake__settings_file_write(dir, copy, key.len > 0 ? key.data : "");
+    text_free(&body);
+    text_free_secret(&key);
     return err;
 }
 

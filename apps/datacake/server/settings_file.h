@@ -1,16 +1,11 @@
-/* settings_file.h finds the cluster's settings before a node starts, and keeps them in its data directory. The file has
- * one line of JSON, and is readable only by its owner:
- *
- *   {"format": 1, "revision": 117879400, "values": {"backup-keep": "30"}, "key": "BASE64"}
- *
- * The key opens the sealed passwords among the values (options/passwords.h), whatever requirepass the node is given. */
+/* settings_file.h finds the cluster's settings before a node starts, and keeps them in its data directory.
+ * The key in that file (src/datadir/settings_file.h) opens the sealed passwords among the values (options/passwords.h),
+ * whatever requirepass the node is given. */
 #ifndef DATACAKE_APP_SERVER_SETTINGS_FILE_H
 #define DATACAKE_APP_SERVER_SETTINGS_FILE_H
 
 #include "server/options/node_settings.h"
 #include "server/security.h"
-
-#define SETTINGS_FILE "settings"
 
 /* Reads the file into *stored, and replaces a ring that is not empty with the stored one. A missing file changes
  * nothing, and a file with a key requires a ring. Returns 0, or prints an error and returns the exit status. */

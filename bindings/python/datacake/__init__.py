@@ -32,6 +32,8 @@ from ._machine import LogEntry, StateMachine
 from ._registers import Lock, Register
 from ._server import Call, current_call
 from ._service import Service
+from ._settings import Setting
+from ._sharding import DatabaseShard, DatabaseShards, Rejection, ShardCheck
 from ._shards import Shard, ShardedKeyspace, ShardHost, Shards
 from ._store import Counter, Keyspace, Map, RedisList, Set, SortedSet
 from ._values import BYTES, TEXT, TLS, Change, Changed, Codec, Delete, Entry, Level, Member, MemberEvent, Put, Reset
@@ -83,6 +85,8 @@ __all__ = [
     "ConflictError",
     "Counter",
     "Database",
+    "DatabaseShard",
+    "DatabaseShards",
     "Delete",
     "DisconnectedError",
     "Entry",
@@ -111,12 +115,15 @@ __all__ = [
     "RedisList",
     "Register",
     "RejectedError",
+    "Rejection",
     "RemoteError",
     "ReplicaState",
     "Reset",
     "Service",
     "Set",
+    "Setting",
     "Shard",
+    "ShardCheck",
     "ShardHost",
     "ShardedKeyspace",
     "Shards",

@@ -13,6 +13,8 @@ from ._machine import StateMachine
 from ._progress import Progress
 from ._registers import Lock, Register
 from ._service import Service
+from ._settings import Setting
+from ._sharding import DatabaseShards, ShardCheck
 from ._shards import Shards
 from ._store import Keyspace
 from ._values import BYTES, TLS, Codec, Duration, Level, Member, Path, V
@@ -243,6 +245,59 @@ class Node:
     def shards(self) -> Shards:
         """Ask all live nodes for the status of the sharded keyspaces. The call takes at most two seconds."""
         return block(self._aio.shards())
+
+    def database_shards(self) -> DatabaseShards:
+        """Return this node's view of the sharded Redis databases, which is about a second old."""
+        return block(self._aio.database_shards())
+
+    def start_shard_check(self, database: int, duration: Duration) -> None:
+        """Count the commands of this node's Redis clients that the database would reject if it were sharded.
+
+        The commands still run normally. The check replaces the previous one, and :meth:`shard_check` has its results.
+
+        :param duration: How long the check observes the commands. The maximum is one day.
+        """
+        block(self._aio.start_shard_check(database, duration))
+
+    def shard_check(self) -> ShardCheck:
+        """Return the results of this node's shard check so far.
+
+        :raises NotFoundError: :meth:`start_shard_check` has not been called.
+        """
+        return block(self._aio.shard_check())
+
+    def pause_moves(self, *, timeout: Duration | None = 300) -> None:
+        """Stop the moves that only improve the placement of data, for all shards and groups of the cluster.
+
+        :param timeout: The maximum time to wait, or ``None`` for no limit.
+        :raises VersionError: A node is too old for the pause.
+        """
+        block(self._aio.pause_moves(timeout=timeout))
+
+    def resume_moves(self, *, timeout: Duration | None = 300) -> None:
+        """End the pause of :meth:`pause_moves` or of ``datacake shards --pause``."""
+        block(self._aio.resume_moves(timeout=timeout))
+
+    def settings(self) -> dict[str, Setting]:
+        """Return the cluster settings of this node by name, and the values that the cluster stores for its servers."""
+        return block(self._aio.settings())
+
+    def set_setting(self, name: str, value: str | int) -> None:
+        """Store a setting in the cluster, and wait until all live nodes have applied it.
+
+        The names and values are those of ``datacake config``. A stored value overrides the arguments of every node.
+
+        :raises InvalidError: The value is invalid, or a node could not honor it.
+        :raises NotFoundError: The setting does not exist, or it applies only to servers and no server is up.
+        :raises ConflictError: Another client has changed the setting concurrently.
+        :raises NotEnoughNodesError: A majority of the voters is not reachable.
+        :raises UncertainError: The change may or may not take effect. Repeat the call.
+        """
+        block(self._aio.set_setting(name, value))
+
+    def unset_setting(self, name: str) -> None:
+        """Delete a stored setting, so that the arguments of each node apply again. See :meth:`set_setting`."""
+        block(self._aio.unset_setting(name))
 
     def keyspaces(self) -> list[str]:
         """Return the names of the keyspaces in this node's copy of the store."""

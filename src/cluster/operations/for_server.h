@@ -4,16 +4,8 @@
 
 #include <datacake/cluster.h>
 
-/* These functions work like cake_cluster_operate_async, but ignore operation->action. */
-
-/* Stops the moves that only improve the placement of data. The replicas of lost and draining nodes still move. The
- * outcome is CAKE_EVERSION while a node would ignore the pause. */
-int cake__cluster_pause_moves(cake_node_t *node, const cake_cluster_operation_t *operation, cake_cluster_outcome_fn fn,
-                              void *arg);
-int cake__cluster_resume_moves(cake_node_t *node, const cake_cluster_operation_t *operation, cake_cluster_outcome_fn fn,
-                               void *arg);
 /* Compares the registers of all voters, and rewrites those that differ. The outcome is an error if a voter was left
- * out. */
+ * out. The function works like cake_cluster_operate_async, but ignores operation->action. */
 int cake__cluster_verify_registers(cake_node_t *node, const cake_cluster_operation_t *operation,
                                    cake_cluster_outcome_fn fn, void *arg);
 

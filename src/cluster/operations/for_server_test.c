@@ -4,8 +4,7 @@
 #include "cluster/operations/for_server.h"
 #include "cluster/sharded_test.h"
 
-typedef int (*start_fn)(cake_node_t *node, const cake_cluster_operation_t *operation, cake_cluster_outcome_fn fn,
-                        void *arg);
+#define VERIFY_REGISTERS ((cake_cluster_action_t)0) /* That operation has a function of its own. */
 
 typedef struct {
     bool is_done;
@@ -18,11 +17,15 @@ static void on_operated(int err, const cake_cluster_outcome_t *outcome, void *ar
     *(operated_t *)arg = (operated_t){true, err, *outcome};
 }
 
-static void expect(voting_t *voting, int id, start_fn start, int err, const char *words)
+static void expect(voting_t *voting, int id, cake_cluster_action_t action, int err, const char *words)
 {
-    const cake_cluster_operation_t operation = CAKE_CLUSTER_OPERATION_INIT;
+    const cake_cluster_operation_t operation = {sizeof operation, action};
+    cake_node_t *node = voting->cluster.members[id].node;
     operated_t operated = {0};
-    assert_int_equal(start(voting->cluster.members[id].node, &operation, on_operated, &operated), 0);
+    assert_int_equal(action == VERIFY_REGISTERS
+                         ? cake__cluster_verify_registers(node, &operation, on_operated, &operated)
+                         : cake_cluster_operate_async(node, &operation, on_operated, &operated),
+                     0);
     while (!operated.is_done)
         pass_ms(voting, 10);
     if (operated.err != err || strstr(operated.outcome.message, words) == NULL)
@@ -49,7 +52,7 @@ static void a_new_node_gets_no_shard_during_a_pause(void **state)
 {
     voting_t voting = {0};
     sharded_open(&voting, 3, 8, 3, NULL);
-    expect(&voting, 2, cake__cluster_pause_moves, 0, "");
+    expect(&voting, 2, CAKE_CLUSTER_PAUSE_MOVES, 0, "");
     for (int id = 1; id <= 3; id++)
         assert_true(cake__cluster_is_paused(voting.cluster.members[id].node));
     for (int id = 1; id <= 3; id++)
@@ -57,7 +60,7 @@ static void a_new_node_gets_no_shard_during_a_pause(void **state)
     for (int id = 1; id <= 3; id++)
         restart(&voting, id);
     assert_int_equal(count_shards(&voting, add_node(&voting)), 0);
-    expect(&voting, 4, cake__cluster_resume_moves, 0, "");
+    expect(&voting, 4, CAKE_CLUSTER_RESUME_MOVES, 0, "");
     assert_int_equal(count_shards(&voting, 4), 6);
     voting_close(&voting);
 }
@@ -66,7 +69,7 @@ static void a_pause_stops_neither_a_drain_nor_a_replacement(void **state)
 {
     voting_t voting = {.options.replace_after_ms = 20000};
     sharded_open(&voting, 3, 8, 3, NULL);
-    expect(&voting, 1, cake__cluster_pause_moves, 0, "");
+    expect(&voting, 1, CAKE_CLUSTER_PAUSE_MOVES, 0, "");
     assert_int_equal(count_shards(&voting, add_node(&voting)), 0);
     const cake_cluster_operation_t drain = {
         .size = sizeof drain, .action = CAKE_CLUSTER_FORGET, .node_id = 3, .drain = true};
@@ -89,9 +92,9 @@ static void an_older_node_prevents_a_pause(void **state)
     voting.cluster.members[4].is_released = true;
     cluster_start(&voting.cluster, 4);
     pass_ms(&voting, 5000);
-    expect(&voting, 1, cake__cluster_pause_moves, CAKE_EVERSION, "cluster settings");
+    expect(&voting, 1, CAKE_CLUSTER_PAUSE_MOVES, CAKE_EVERSION, "cluster settings");
     assert_false(cake__cluster_is_paused(voting.cluster.members[1].node));
-    expect(&voting, 1, cake__cluster_resume_moves, 0, "");
+    expect(&voting, 1, CAKE_CLUSTER_RESUME_MOVES, 0, "");
     voting_close(&voting);
 }
 
@@ -102,19 +105,19 @@ static void a_verification_repairs_a_voter_that_has_missed_changes(void **state)
 {
     voting_t voting = {0};
     voting_open(&voting, 3);
-    expect(&voting, 1, cake__cluster_verify_registers, 0, "on nodes 1, 2, 3");
+    expect(&voting, 1, VERIFY_REGISTERS, 0, "on nodes 1, 2, 3");
     crash(&voting, 3);
     pass_ms(&voting, 20000);
     assert_int_equal(put_if(&voting, 1, "a", "1", 0, NULL), 0);
     assert_int_equal(put_if(&voting, 1, "b", "1", 0, NULL), 0);
-    expect(&voting, 1, cake__cluster_verify_registers, CAKE_ENOTENOUGHNODES, "not compared on node 3");
+    expect(&voting, 1, VERIFY_REGISTERS, CAKE_ENOTENOUGHNODES, "not compared on node 3");
     restart(&voting, 3);
-    expect(&voting, 2, cake__cluster_verify_registers, 0, "2 differed between nodes 1, 2, 3, repaired");
-    expect(&voting, 3, cake__cluster_verify_registers, 0, "equal on nodes 1, 2, 3");
+    expect(&voting, 2, VERIFY_REGISTERS, 0, "2 differed between nodes 1, 2, 3, repaired");
+    expect(&voting, 3, VERIFY_REGISTERS, 0, "equal on nodes 1, 2, 3");
 
     crash(&voting, 2);
     crash(&voting, 3);
-    expect(&voting, 1, cake__cluster_verify_registers, CAKE_ENOTENOUGHNODES, "no majority of the voters responds");
+    expect(&voting, 1, VERIFY_REGISTERS, CAKE_ENOTENOUGHNODES, "no majority of the voters responds");
     voting_close(&voting);
 }
 

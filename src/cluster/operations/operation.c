@@ -239,6 +239,10 @@ static const cake__cluster_action_t *find_action(cake_cluster_action_t action)
         return &cake__cluster_recover;
     case CAKE_CLUSTER_CREATE_KEYSPACE:
         return &cake__cluster_create_keyspace;
+    case CAKE_CLUSTER_PAUSE_MOVES:
+        return &cake__cluster_pause;
+    case CAKE_CLUSTER_RESUME_MOVES:
+        return &cake__cluster_resume;
     }
     return NULL;
 }

@@ -27,7 +27,7 @@ typedef struct cake__cluster_action {
 } cake__cluster_action_t;
 
 extern const cake__cluster_action_t cake__cluster_wait, cake__cluster_forget, cake__cluster_replicas,
-    cake__cluster_recover, cake__cluster_create_keyspace;
+    cake__cluster_recover, cake__cluster_create_keyspace, cake__cluster_pause, cake__cluster_resume;
 
 struct cake__operation {
     cake_node_t *node;

@@ -34,19 +34,8 @@ static int step_resume(cake__operation_t *operation)
     return set_paused(operation, false);
 }
 
-int cake__cluster_pause_moves(cake_node_t *node, const cake_cluster_operation_t *operation, cake_cluster_outcome_fn fn,
-                              void *arg)
-{
-    static const cake__cluster_action_t action = {.state_size = sizeof(cake__intent_t), .step = step_pause};
-    return cake__operation_start(node, &action, operation, fn, arg);
-}
-
-int cake__cluster_resume_moves(cake_node_t *node, const cake_cluster_operation_t *operation, cake_cluster_outcome_fn fn,
-                               void *arg)
-{
-    static const cake__cluster_action_t action = {.state_size = sizeof(cake__intent_t), .step = step_resume};
-    return cake__operation_start(node, &action, operation, fn, arg);
-}
+const cake__cluster_action_t cake__cluster_pause = {.state_size = sizeof(cake__intent_t), .step = step_pause};
+const cake__cluster_action_t cake__cluster_resume = {.state_size = sizeof(cake__intent_t), .step = step_resume};
 
 static int read_pause(void *node)
 {

@@ -1,5 +1,6 @@
-/* config.c implements CONFIG with the table of settings.h. */
+/* config.c implements CONFIG with the table of settings.h, and with cluster_settings.h. */
 #include "resp/server/auth.h"
+#include "resp/server/cluster_settings.h"
 #include "resp/server/settings.h"
 #include "resp/session/commands.h"
 #include "resp/session/rights.h"
@@ -7,10 +8,10 @@
 
 #define PASSWORD "requirepass"
 
-static bool is_requested(const cake__resp_call_t *call, const cake__port_setting_t *setting)
+static bool is_requested(const cake__resp_call_t *call, const char *name)
 {
     for (size_t i = 2; i < call->argc; i++) {
-        if (cake__glob_match_name(call->argv[i], setting->about.name))
+        if (cake__glob_match_name(call->argv[i], name))
             return true;
     }
     return false;
@@ -20,15 +21,22 @@ static void run_get(cake__resp_call_t *call)
 {
     const cake__port_setting_t *requested[CAKE__REDIS_SETTINGS_MAX];
     char value[CAKE__SETTING_TEXT];
-    size_t count = 0;
+    const cake__resp_server_t *server = cake__server_of(cake__session_of(call)->context);
+    size_t count = 0, cluster_count = 0;
     for (const cake__port_setting_t *setting = cake__settings; setting->about.name != NULL; setting++) {
-        if (is_requested(call, setting))
+        if (is_requested(call, setting->about.name))
             requested[count++] = setting;
     }
-    cake__reply_map(&call->reply, count);
+    for (cake__cluster_setting_t setting = {0}; cake__cluster_setting_next(server, &setting);)
+        cluster_count += is_requested(call, setting.name);
+    cake__reply_map(&call->reply, count + cluster_count);
     for (size_t i = 0; i < count; i++) {
         cake__setting_format(requested[i], cake__session_of(call), value);
         cake__reply_pair(&call->reply, requested[i]->about.name, value);
+    }
+    for (cake__cluster_setting_t setting = {0}; cake__cluster_setting_next(server, &setting);) {
+        if (is_requested(call, setting.name))
+            cake__reply_pair(&call->reply, setting.name, setting.value);
     }
 }
 
@@ -119,10 +127,15 @@ static const char *set_one(const cake__resp_client_t *client, cake_slice_t name,
         return "the password changes the users of the cluster, so set it with a command of its own";
     if (shared != NULL)
         return set_shared(client, shared, value, applies);
-    if (setting != NULL && cake__setting_is_local(setting))
+    if (setting != NULL && cake__setting_is_local(setting)) {
+        if (applies && !has_value(client, setting, value))
+            client->server->local_change = setting->about.name;
         return cake__setting_change(setting, applies ? client->server : NULL, value);
+    }
     if (is_tuning(name) || (setting != NULL && has_value(client, setting, value)))
         return NULL;
+    if (cake__is_cluster_setting(client->server, name))
+        return "the setting belongs to the whole cluster, so set it with a command of its own, outside a transaction";
     return "can't set immutable config: use the flags or the configuration file of datacake serve";
 }
 
@@ -164,11 +177,26 @@ void cake__config_list_shared(const cake__resp_call_t *call, cake__buf_t *body)
     }
 }
 
+/* A client that repeats the current proto-max-bulk-len does not want the cluster to store that value. */
+static bool changes_cluster_setting(const cake__resp_call_t *call)
+{
+    const cake__resp_client_t *client = cake__client_of(call);
+    if (call->argc != 4 || client->session.state.is_in_multi ||
+        !cake__is_cluster_setting(client->server, call->argv[2]))
+        return false;
+    const cake__port_setting_t *alias = cake__setting_find(call->argv[2]);
+    return client->query != NULL || alias == NULL || !has_value(client, alias, call->argv[3]);
+}
+
 static void run_set(cake__resp_call_t *call)
 {
     cake__resp_server_t *server = cake__client_of(call)->server;
     if (call->argc == 4 && cake__arg_is(call->argv[2], PASSWORD)) {
         cake__set_default_password(call, call->argv[3]);
+        return;
+    }
+    if (changes_cluster_setting(call)) {
+        cake__cluster_setting_change(call);
         return;
     }
     if (!check_changes(call))
@@ -197,9 +225,17 @@ static void run_resetstat(cake__resp_call_t *call)
     cake__reply_ok(&call->reply);
 }
 
+/* The cluster stores all other changes immediately. */
 static void run_rewrite(cake__resp_call_t *call)
 {
-    cake__reply_error(&call->reply, "ERR The server is running without a config file");
+    const char *name = cake__client_of(call)->server->local_change;
+    if (name == NULL)
+        cake__reply_ok(&call->reply);
+    else
+        cake__reply_error(&call->reply,
+                          "ERR the change of %s lasts only until this node stops, because the node never writes its "
+                          "configuration file; add the setting to that file",
+                          name);
 }
 
 /* clang-format off */
@@ -209,7 +245,7 @@ static const cake__command_t config_subcommands[] = {
     {"resetstat", run_resetstat, 2, CMD_ADMIN, GROUP_SERVER, NO_KEYS,
      "", "Resets the counters of INFO on this node.", .categories = ACL_ADMIN},
     {"rewrite", run_rewrite, 2, CMD_ADMIN, GROUP_SERVER, NO_KEYS,
-     "", "Fails, because the server never writes its configuration file.", .categories = ACL_ADMIN},
+     "", "Checks that all changes of CONFIG SET outlast a restart.", .categories = ACL_ADMIN},
     {"set", run_set, -4, CMD_ADMIN, GROUP_SERVER, NO_KEYS,
      "(setting value)...", "Changes settings.", .categories = ACL_ADMIN},
     HELP_SUBCOMMAND(GROUP_SERVER),

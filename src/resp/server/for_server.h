@@ -74,6 +74,19 @@ typedef void (*cake__redis_shared_fn)(const cake__redis_shared_t *setting, void 
 /* Reports those settings as this node last saw them. The call blocks. Returns 0 or CAKE_ECLOSED. */
 int cake__redis_list_shared(cake_redis_t *redis, cake__redis_shared_fn fn, void *arg);
 
+/* Updates those settings on a node without a replica. The call blocks, but needs no majority. */
+void cake__redis_refresh_shared(cake_redis_t *redis);
+/* Stores such a setting, or deletes the stored value if `value` is NULL. The call blocks. Returns 0, CAKE_ENOTFOUND if
+ * the port has no consistent database or no such setting, or an error whose reason may be in `why`, which has
+ * CAKE__SETTINGS_REASON_TEXT bytes. */
+int cake__redis_set_shared(cake_redis_t *redis, const char *name, const char *value, char *why);
+/* Returns the Redis port of a node, or NULL. The call blocks. */
+cake_redis_t *cake__redis_find(cake_node_t *node);
+
+/* Gives CONFIG the other cluster settings of the server. `pairs` has the name and the value of each setting, with a
+ * zero byte after each string. The call blocks. Returns 0, CAKE_ENOMEM or CAKE_ECLOSED. */
+int cake__redis_set_cluster_settings(cake_redis_t *redis, cake_slice_t pairs);
+
 /* Gives the databases the modes, levels, keyspaces and strong prefixes of the options, as databases.h describes. The
  * option held_dbs applies to the databases that change, and may also close those of the modes data and cache. The first
  * consistent database also gets the options of that mode.

@@ -57,12 +57,12 @@ static void on_response(cake_reply_t *reply, void *arg)
     cake__server_check_closed(server);
 }
 
-static void ask_node(cake__query_t *query, uint16_t node_id, const cake__query_request_t *request)
+static void ask_node(cake__query_t *query, uint16_t node_id, const cake__query_request_t *request, uint64_t timeout_ms)
 {
     cake__resp_server_t *server = query->server;
     const cake_slice_t body = cake__buf_slice(request->body);
     node_call_t *node_call = cake__memdup(server->alloc, &(node_call_t){query, node_id}, sizeof *node_call);
-    if (node_call == NULL || cake__store_call_path(server->store, node_id, request->path, &body, 1, CAKE__QUERY_MS,
+    if (node_call == NULL || cake__store_call_path(server->store, node_id, request->path, &body, 1, timeout_ms,
                                                    on_response, node_call, NULL) != 0) {
         cake__free(server->alloc, node_call);
         note_absence(query, node_id, CAKE__ABSENCE_SILENT);
@@ -77,28 +77,48 @@ static bool needs_node(const cake__query_request_t *request, uint16_t node_id)
     return request->needs_node == NULL || request->needs_node(request->arg, node_id);
 }
 
-cake__query_t *cake__query_start(cake__resp_call_t *call, const cake__query_request_t *request)
+/* Returns the new client->query, or NULL after an error reply. */
+static cake__query_t *new_query(cake__resp_call_t *call, const cake__buf_t *body)
 {
     cake__resp_client_t *client = cake__client_of(call);
     cake__resp_server_t *server = client->server;
-    cake__query_t *query = request->body->err != 0 ? NULL : cake__malloc(server->alloc, sizeof *query);
+    cake__query_t *query = body->err != 0 ? NULL : cake__malloc(server->alloc, sizeof *query);
     if (query == NULL) {
         cake__reply_failure(&call->reply, CAKE_ENOMEM, NULL);
         return NULL;
     }
     *query = (cake__query_t){.server = server, .client = client};
     cake__buf_init(&query->responses, server->alloc);
+    return client->query = query;
+}
+
+cake__query_t *cake__query_start_locally(cake__resp_call_t *call, const char *path, const cake__buf_t *body,
+                                         uint64_t timeout_ms)
+{
+    cake__query_t *query = new_query(call, body);
+    if (query == NULL)
+        return NULL;
+    ask_node(query, cake_node_id(query->server->store->node), &(cake__query_request_t){path, .body = body}, timeout_ms);
+    query->client->session.awaits_nodes = query->calls > 0;
+    return query;
+}
+
+cake__query_t *cake__query_start(cake__resp_call_t *call, const cake__query_request_t *request)
+{
+    cake__query_t *query = new_query(call, request->body);
+    if (query == NULL)
+        return NULL;
+    const cake__resp_server_t *server = query->server;
     for (cake__peer_view_t view = {0}; cake__store_next_peer(server->store, &view);) {
         const bool is_old = view.is_up && !cake__node_understands(server->store->node, view.node_id, request->feature);
         if (!needs_node(request, view.node_id) && !(is_old && needs_node(request, 0)))
             continue;
         if (view.is_up && !is_old)
-            ask_node(query, view.node_id, request);
+            ask_node(query, view.node_id, request, CAKE__QUERY_MS);
         else
             note_absence(query, view.node_id, is_old ? CAKE__ABSENCE_OLD : CAKE__ABSENCE_DOWN);
     }
-    client->session.awaits_nodes = query->calls > 0;
-    client->query = query;
+    query->client->session.awaits_nodes = query->calls > 0;
     return query;
 }
 

@@ -45,6 +45,9 @@ typedef int (*cake__query_fn)(struct cake__resp_server *server, cake_slice_t req
 /* ---- The node of the command, on the event loop ---- */
 /* Returns the new client->query, or NULL after an error reply. The command waits if session.awaits_nodes is set. */
 cake__query_t *cake__query_start(cake__resp_call_t *call, const cake__query_request_t *request);
+/* Works like cake__query_start, but calls only a service of this node. A failed call leaves the responses empty. */
+cake__query_t *cake__query_start_locally(cake__resp_call_t *call, const char *path, const cake__buf_t *body,
+                                         uint64_t timeout_ms);
 /* Replies with an error that names the absent node, and ends with `consequence`. */
 void cake__query_reply_absence(cake__resp_call_t *call, const char *consequence);
 void cake__query_end(cake__resp_client_t *client);

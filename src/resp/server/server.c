@@ -7,7 +7,6 @@
 #include "resp/session/events.h"
 #include "resp/session/multi.h"
 
-#define NAME         "datacake.redis"
 #define PRIVATE_NAME "datacake.redis.private"
 
 extern const cake__command_t cake__acl_commands[], cake__cluster_commands[], cake__shutdown_commands[];
@@ -40,6 +39,7 @@ static void free_server(cake__resp_server_t *server)
     cake__redirects_free(server);
     cake__cluster_map_free(server);
     cake__buf_free(&server->accepted_queries);
+    cake__buf_free(&server->cluster_settings);
     cake__free(server->alloc, server);
 }
 
@@ -251,7 +251,7 @@ typedef struct {
 
 static const cake_extension_t *extension_of(const cake__resp_server_t *server)
 {
-    static const cake_extension_t public_port = {NAME, start, stop};
+    static const cake_extension_t public_port = {CAKE__RESP_EXTENSION, start, stop};
     static const cake_extension_t private_port = {PRIVATE_NAME, start_private, stop_private};
     return server->is_private ? &private_port : &public_port;
 }
@@ -290,7 +290,7 @@ int cake__redis_open_with(cake_store_t *store, const cake_redis_options_t *given
     if (err == 0)
         *redis = (cake_redis_t *)opening.server;
     else if (opening.is_added)
-        (void)cake_node_remove_extension(store->node, options.is_private ? PRIVATE_NAME : NAME);
+        (void)cake_node_remove_extension(store->node, options.is_private ? PRIVATE_NAME : CAKE__RESP_EXTENSION);
     else if (opening.server != NULL)
         free_server(opening.server);
     cake__store_leave(store);

@@ -14,6 +14,7 @@
  *      mode_check.h       nodes with other modes           output_limits.h   client-output-buffer-limit
  *      listeners.h        TCP and the Unix socket          sync.c         RDB files for redis-cli --rdb
  *      settings.h         the table of the settings        shutdown.c     SHUTDOWN
+ *      cluster_settings.h the cluster settings of the server, for CONFIG
  *      databases.h        the modes of the databases, and their change
  *      for_server.h       what redis.conf needs besides the public options
  *      proxy.h            commands on the local shards of a sharded keyspace
@@ -36,6 +37,8 @@
 #include "resp/server/relay.h"
 #include "resp/server/sentinel.h"
 
+#define CAKE__RESP_EXTENSION "datacake.redis"
+
 typedef struct cake__resp_server {
     cake_store_t *store;
     const cake_alloc_t *alloc;
@@ -56,7 +59,9 @@ typedef struct cake__resp_server {
     /* The configured default user is NULL, is in the set, or is the next member (auth.c). */
     const cake__acl_user_t *configured_default;
     cake__acl_user_t composed_default;
-    void (*shut_down)(void); /* The function may be NULL. */
+    void (*shut_down)(void);      /* The function may be NULL. */
+    cake__buf_t cluster_settings; /* These are the pairs of cake__redis_set_cluster_settings. */
+    const char *local_change;     /* CONFIG SET has changed this setting on this node alone, unless it is NULL. */
     uint64_t last_id;
     uint64_t accepted; /* So many clients have connected. */
     uint64_t rejected; /* So many connections have exceeded max_clients. */

@@ -8,4 +8,20 @@
 httpd_next_t settings_finish(request_t *request);
 void settings_end(request_t *request);
 
+typedef struct setting_request {
+    const char *author; /* The log names this client. */
+    const char *name;
+    const char *value; /* The value ends with a zero byte. NULL unsets the setting. */
+    size_t value_len;
+} setting_request_t;
+
+/* These two functions enclose each request. The first one returns false, with the reason, if too many are running. */
+bool settings_begin_job(http_t *http, char why[ARGS_MESSAGE_MAX]);
+void settings_end_job(http_t *http);
+
+/* Checks, makes and logs a change. The caller must be inside http_enter. A change of a mode may set *moved_keys.
+ * Returns 0, or an error whose reason is in `why` unless that text is empty. */
+int settings_run_change(http_t *http, const setting_request_t *request, int64_t *moved_keys,
+                        char why[ARGS_MESSAGE_MAX]);
+
 #endif

@@ -42,7 +42,7 @@ static bool is_late(void *arg)
 
 static bool ends_rotation(const change_t *change)
 {
-    return change->setting->kind == KIND_PREVIOUS_PASSWORD;
+    return change->setting->kind == CAKE__FLAG_PREVIOUS_PASSWORD;
 }
 
 /* Both passwords are stored under one name. */
@@ -115,7 +115,7 @@ static int note_backup_owner(const change_t *change)
 static bool note_step(const change_t *change)
 {
     json_t *values = change->stored.values;
-    if (change->setting->kind == KIND_PREFIXES) {
+    if (change->setting->kind == CAKE__FLAG_PREFIXES) {
         (void)json_object_del(values, CHECKS_PREFIXES);
         return !change->step->checks_prefixes || json_object_set_new(values, CHECKS_PREFIXES, json_string("yes")) == 0;
     }
@@ -173,7 +173,8 @@ json_t *settings_serve_check(http_t *http, const json_t *body)
 }
 
 /* Returns CAKE_EBUSY if the node may still pass. A node that misses the end of a rotation could not return. A node
- * without the check is starting, embeds the library, or runs an old version, and the write refuses the last case. */
+ * without the check is starting, or is a program, which accepts every valid value, or runs an old version. The write
+ * refuses the last case. */
 static int judge_node(const change_t *change, const survey_node_t *node)
 {
     const unsigned id = node->member.node_id;
@@ -328,7 +329,7 @@ int settings_change(http_t *http, const cluster_setting_t *setting, const char *
 int settings_change_step(http_t *http, const cluster_setting_t *setting, const char *value, const mode_step_t *step,
                          char why[ARGS_MESSAGE_MAX])
 {
-    assert(setting->kind != KIND_DATASET);
+    assert(setting->kind != CAKE__FLAG_DATASET);
     change_t change = {http, setting, value, why, monotonic_ms() + PATIENCE_MS, step};
     json_t *expected = step == NULL ? json_array() : json_pack("[O?]", step->expected);
     int err = expected == NULL ? CAKE_ENOMEM : check_value(&change);

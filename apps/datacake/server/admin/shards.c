@@ -106,14 +106,17 @@ static bool is_server_stopping(void *http)
 static httpd_next_t change_record(request_t *request, bool is_paused)
 {
     http_t *http = request->http; /* The request may be freed as soon as the operation has started. */
-    const cake_cluster_operation_t operation = {
-        .size = sizeof operation, .timeout_ms = PAUSE_TIMEOUT_MS, .is_canceled = is_server_stopping, .arg = http};
+    const cake_cluster_operation_t operation = {.size = sizeof operation,
+                                                .action =
+                                                    is_paused ? CAKE_CLUSTER_PAUSE_MOVES : CAKE_CLUSTER_RESUME_MOVES,
+                                                .timeout_ms = PAUSE_TIMEOUT_MS,
+                                                .is_canceled = is_server_stopping,
+                                                .arg = http};
     if (!http_enter(http))
         return request_error(request, CAKE_ECLOSED, NULL);
     request->number = STAGE_RECORD;
     request_suspend(request);
-    const int err = is_paused ? cake__cluster_pause_moves(http->options.node, &operation, on_recorded, request)
-                              : cake__cluster_resume_moves(http->options.node, &operation, on_recorded, request);
+    const int err = cake_cluster_operate_async(http->options.node, &operation, on_recorded, request);
     http_leave(http);
     if (err != 0)
         request_not_started(request, err);

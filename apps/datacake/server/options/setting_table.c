@@ -13,7 +13,8 @@
 
 static cluster_setting_t settings[SETTINGS_MAX + 1];
 
-static cluster_setting_t *add_setting(cluster_setting_t *at, const char *name, setting_kind_t kind, const flag_t *flag)
+static cluster_setting_t *add_setting(cluster_setting_t *at, const char *name, cake__flag_kind_t kind,
+                                      const flag_t *flag)
 {
     assert(at < settings + SETTINGS_MAX && strlen(name) < sizeof at->name);
     *at = (cluster_setting_t){.kind = kind, .flag = flag};
@@ -24,20 +25,20 @@ static cluster_setting_t *add_setting(cluster_setting_t *at, const char *name, s
 static void derive_settings(void)
 {
     cluster_setting_t *end = settings;
-    for (const flag_t *flag = serve_flags; flag->name != NULL; flag++) {
-        for (unsigned db = 0; flag->kind == KIND_DATABASE && db < CAKE_REDIS_DBS_MAX; db++) {
+    for (const flag_t *flag = cake__flags; flag->name != NULL; flag++) {
+        for (unsigned db = 0; flag->kind == CAKE__FLAG_DATABASE && db < CAKE_REDIS_DBS_MAX; db++) {
             char name[16];
             (void)snprintf(name, sizeof name, "db.%u", db);
             end = add_setting(end, name, flag->kind, flag);
         }
-        if (flag->kind == KIND_DATASET)
+        if (flag->kind == CAKE__FLAG_DATASET)
             end = add_setting(end, flag->redis_names[0], flag->kind, NULL);
-        else if (flag->kind != KIND_NODE && flag->kind != KIND_DATABASE)
+        else if (flag->kind != CAKE__FLAG_NODE && flag->kind != CAKE__FLAG_DATABASE)
             end = add_setting(end, flag->name, flag->kind, flag);
     }
-    end = add_setting(end, "stream-node-max-entries", KIND_DATASET, NULL);
-    end = add_setting(end, PASSWORD_SETTING, KIND_PASSWORD, NULL);
-    (void)add_setting(end, "previous-" PASSWORD_SETTING, KIND_PREVIOUS_PASSWORD, NULL);
+    end = add_setting(end, "stream-node-max-entries", CAKE__FLAG_DATASET, NULL);
+    end = add_setting(end, PASSWORD_SETTING, CAKE__FLAG_PASSWORD, NULL);
+    (void)add_setting(end, "previous-" PASSWORD_SETTING, CAKE__FLAG_PREVIOUS_PASSWORD, NULL);
 }
 
 const cluster_setting_t *cluster_settings(void)
@@ -72,7 +73,7 @@ static const char *database_number(const cluster_setting_t *setting)
 
 unsigned cluster_setting_db(const cluster_setting_t *setting)
 {
-    assert(setting->kind == KIND_DATABASE);
+    assert(setting->kind == CAKE__FLAG_DATABASE);
     return (unsigned)strtoul(database_number(setting), NULL, 10);
 }
 
@@ -101,12 +102,12 @@ bool cluster_setting_read(const cluster_setting_t *setting, const args_t *args, 
 {
     const char *values[ARGS_VALUES_MAX];
     const size_t count = args_values(args, setting->flag->name, values, ARGS_VALUES_MAX);
-    if (setting->kind == KIND_DATABASE)
+    if (setting->kind == CAKE__FLAG_DATABASE)
         return read_database(setting, values, count, out);
     const char *first =
-        setting->kind == KIND_PREFIXES && count > 0 ? values[0] : args_setting(args, setting->flag->name);
+        setting->kind == CAKE__FLAG_PREFIXES && count > 0 ? values[0] : args_setting(args, setting->flag->name);
     text_add(out, first != NULL ? first : "");
-    for (size_t i = 1; i < count && setting->kind == KIND_PREFIXES; i++)
+    for (size_t i = 1; i < count && setting->kind == CAKE__FLAG_PREFIXES; i++)
         text_printf(out, " %s", values[i]);
     return count > 0;
 }
@@ -124,14 +125,14 @@ static size_t list_values(merged_flags_t *merged, const cluster_setting_t *setti
                           const char *values[ARGS_VALUES_MAX + 1])
 {
     size_t count = 0;
-    if (setting->kind == KIND_DATABASE) {
+    if (setting->kind == CAKE__FLAG_DATABASE) {
         const size_t given = args_values(&merged->args, setting->flag->name, values, ARGS_VALUES_MAX);
         for (size_t i = 0; i < given; i++) {
             if (mode_of(values[i], database_number(setting)) == NULL)
                 values[count++] = values[i];
         }
         values[count++] = keep(merged, json_sprintf("%s=%s", database_number(setting), stored));
-    } else if (setting->kind == KIND_PREFIXES) {
+    } else if (setting->kind == CAKE__FLAG_PREFIXES) {
         for (size_t len; count < ARGS_VALUES_MAX && (len = strcspn(stored += strspn(stored, " "), " ")) > 0;
              stored += len)
             values[count++] = keep(merged, json_stringn(stored, len));
@@ -150,7 +151,7 @@ int merged_flags_init(merged_flags_t *merged, const args_t *flags, const json_t 
         const char *value = json_string_value(json_object_get(stored, setting->name)), *values[ARGS_VALUES_MAX + 1];
         if (value == NULL || !cluster_setting_applies(setting, flags))
             continue;
-        if (setting->kind == KIND_DATABASE)
+        if (setting->kind == CAKE__FLAG_DATABASE)
             merged->stored_dbs |= 1u << cluster_setting_db(setting);
         const size_t count = list_values(merged, setting, value, values);
         for (size_t i = 0; i < count; i++) {

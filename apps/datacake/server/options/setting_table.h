@@ -1,12 +1,12 @@
 /* setting_table.h lists the settings that the cluster can store, and merges their stored values into the flags.
  *
- * The list is derived from serve_flags.h. A stored value replaces the flag, and the code that reads the flag then
+ * The list is derived from cake__flags. A stored value replaces the flag, and the code that reads the flag then
  * also checks and reads the stored value. The stored values are a JSON object whose members are strings. */
 #ifndef DATACAKE_APP_SERVER_OPTIONS_SETTING_TABLE_H
 #define DATACAKE_APP_SERVER_OPTIONS_SETTING_TABLE_H
 
 #include "common/text.h"
-#include "server/options/serve_flags.h"
+#include "command.h"
 
 #define SETTING_VALUE_MAX 1024u
 #define SETTING_HIDDEN    "(hidden)"
@@ -16,7 +16,7 @@
 
 typedef struct cluster_setting {
     char name[32];
-    setting_kind_t kind;
+    cake__flag_kind_t kind;
     const flag_t *flag; /* The stored value replaces this flag. The pointer is NULL for the last three kinds. */
 } cluster_setting_t;
 
@@ -28,7 +28,7 @@ const cluster_setting_t *cluster_settings(void);
 /* Returns NULL if no setting has the name. */
 const cluster_setting_t *cluster_setting_find(const char *name);
 
-/* Returns the number of the database that a setting of KIND_DATABASE describes. */
+/* Returns the number of the database that a setting of CAKE__FLAG_DATABASE describes. */
 unsigned cluster_setting_db(const cluster_setting_t *setting);
 
 /* Returns whether a node with these flags uses a setting that has a flag. The Redis settings need a Redis port. */

@@ -15,6 +15,8 @@ from .._operations import operate
 from .._progress import Progress
 from .._runtime import Runtime, through
 from .._service import Service
+from .._settings import Setting, change_setting, read_settings
+from .._sharding import DatabaseShards, ShardCheck, read_database_shards, read_shard_check
 from .._shards import Shards, read_shards
 from .._values import BYTES, TLS, Codec, Duration, Level, Member, Path, V
 from .._waiting import Deadline, briefly
@@ -200,8 +202,7 @@ class Node:
 
         :param codec: The codec that converts values to and from bytes. Default: values are ``bytes``.
         """
-        if self.redis_address is None:
-            raise errors.InvalidError("this node has no consistent databases; create it with redis='127.0.0.1:0'")
+        self._require_redis()
         return Database(self._runtime, number, _c.codec(codec))
 
     def group(self, name: str, machine: type[StateMachine] | str | None = None, codec: Codec[Any] | None = None, *,
@@ -286,6 +287,64 @@ class Node:
     async def shards(self) -> Shards:
         """Ask all live nodes for the status of the sharded keyspaces. The call takes at most two seconds."""
         return await briefly(lambda: read_shards(self._runtime))
+
+    async def database_shards(self) -> DatabaseShards:
+        """Return this node's view of the sharded Redis databases, which is about a second old."""
+        self._require_redis()
+        return await briefly(lambda: read_database_shards(self._runtime))
+
+    async def start_shard_check(self, database: int, duration: Duration) -> None:
+        """Count the commands of this node's Redis clients that the database would reject if it were sharded.
+
+        The commands still run normally. The check replaces the previous one, and :meth:`shard_check` has its results.
+
+        :param duration: How long the check observes the commands. The maximum is one day.
+        """
+        number, duration_ms = self.database(database).number, _c.milliseconds(duration)
+        if duration_ms > lib.CAKE_REDIS_SHARD_CHECK_MAX_MS:
+            raise errors.InvalidError("a shard check can last at most one day")
+        await briefly(lambda: self._runtime.call("redis_start_shard_check", self._runtime.redis, number, duration_ms))
+
+    async def shard_check(self) -> ShardCheck:
+        """Return the results of this node's shard check so far.
+
+        :raises NotFoundError: :meth:`start_shard_check` has not been called.
+        """
+        self._require_redis()
+        return await briefly(lambda: read_shard_check(self._runtime))
+
+    async def pause_moves(self, *, timeout: Duration | None = 300) -> None:
+        """Stop the moves that only improve the placement of data, for all shards and groups of the cluster.
+
+        :param timeout: The maximum time to wait, or ``None`` for no limit.
+        :raises VersionError: A node is too old for the pause.
+        """
+        await operate(self._runtime, timeout, None, action=lib.CAKE_CLUSTER_PAUSE_MOVES)
+
+    async def resume_moves(self, *, timeout: Duration | None = 300) -> None:
+        """End the pause of :meth:`pause_moves` or of ``datacake shards --pause``."""
+        await operate(self._runtime, timeout, None, action=lib.CAKE_CLUSTER_RESUME_MOVES)
+
+    async def settings(self) -> dict[str, Setting]:
+        """Return the cluster settings of this node by name, and the values that the cluster stores for its servers."""
+        return await briefly(lambda: read_settings(self._runtime))
+
+    async def set_setting(self, name: str, value: str | int) -> None:
+        """Store a setting in the cluster, and wait until all live nodes have applied it.
+
+        The names and values are those of ``datacake config``. A stored value overrides the arguments of every node.
+
+        :raises InvalidError: The value is invalid, or a node could not honor it.
+        :raises NotFoundError: The setting does not exist, or it applies only to servers and no server is up.
+        :raises ConflictError: Another client has changed the setting concurrently.
+        :raises NotEnoughNodesError: A majority of the voters is not reachable.
+        :raises UncertainError: The change may or may not take effect. Repeat the call.
+        """
+        await change_setting(self._runtime, name, value if isinstance(value, str) else str(operator.index(value)))
+
+    async def unset_setting(self, name: str) -> None:
+        """Delete a stored setting, so that the arguments of each node apply again. See :meth:`set_setting`."""
+        await change_setting(self._runtime, name, None)
 
     async def keyspaces(self) -> list[str]:
         """Return the names of the keyspaces in this node's copy of the store."""
@@ -554,6 +613,10 @@ class Node:
 
     async def __aexit__(self, *exception: object) -> None:
         await self.close()
+
+    def _require_redis(self) -> None:
+        if self.redis_address is None:
+            raise errors.InvalidError("this node has no consistent databases; create it with redis='127.0.0.1:0'")
 
     def _start(self) -> None:
         runtime, address, outcome = self._runtime, ffi.new("char[]", 256), _c.sized("cake_cluster_outcome_t")

@@ -1,6 +1,5 @@
-/* serve_flags.c is the table of the server's settings. The flags and their checks, the file of --config, the help,
- * the reference, the translation of a redis.conf and the cluster settings (setting_table.h) are derived from it. */
-#include "server/options/serve_flags.h"
+/* table.c is the table of settings that for_server.h declares. */
+#include "datadir/settings/for_server.h"
 
 #include <string.h>
 
@@ -9,7 +8,7 @@
 
 #define MAX_MEMORY_MAX_MIB (1u << 22) /* A larger --redis-maxmemory is probably a number of bytes, as in Redis. */
 
-const flag_t serve_flags[] = {
+const cake__flag_t cake__flags[] = {
     {"node-id", "N", "The ID of this node. Each node of the cluster needs a different ID. Required.", .least = 1,
      .most = UINT16_MAX},
     {"data-dir", "DIR",
@@ -41,26 +40,26 @@ const flag_t serve_flags[] = {
      "such as SET NX and pops, mode cache runs them on the local node, and mode strong makes each key a linearizable "
      "register. '*=consistent' or '*=consistent,sharded' sets all databases that no other flag sets. The keyspace is "
      "redis-N and the consistency level is none unless you set them. Repeatable. Default: 0=data.",
-     .kind = KIND_DATABASE},
+     .kind = CAKE__FLAG_DATABASE},
     {"redis-replicas", "N",
      "The number of nodes that store the consistent databases. It applies when the cluster first creates them. To "
      "change it later, run datacake replicas.",
      .fallback = "3", .least = 1, .most = CAKE_GROUP_REPLICAS_MAX},
     {"redis-maxmemory", "SIZE",
      "The maximum memory of all consistent databases together, in MiB or with a unit such as 4gb. Default: no limit.",
-     .least = 0, .most = MAX_MEMORY_MAX_MIB, .kind = KIND_DATASET, .redis_names = {"maxmemory"}},
+     .least = 0, .most = MAX_MEMORY_MAX_MIB, .kind = CAKE__FLAG_DATASET, .redis_names = {"maxmemory"}},
     {"redis-maxmemory-policy", "POLICY",
      "noeviction, allkeys-lru, volatile-lru, allkeys-lfu, volatile-lfu, allkeys-random, volatile-random or "
      "volatile-ttl. Selects the keys that are evicted from consistent databases at --redis-maxmemory. With noeviction, "
      "writes fail.",
-     .fallback = "noeviction", .kind = KIND_DATASET, .redis_names = {"maxmemory-policy"}},
+     .fallback = "noeviction", .kind = CAKE__FLAG_DATASET, .redis_names = {"maxmemory-policy"}},
     {"redis-strong", "PREFIX",
      "Makes the Redis keys that start with PREFIX strong (linearizable) in every database. Repeatable.",
-     .kind = KIND_PREFIXES},
+     .kind = CAKE__FLAG_PREFIXES},
     {"redis-events", "LETTERS",
      "Enables keyspace notifications on the Redis port. The letters are those of notify-keyspace-events in Redis, for "
      "example Egx. Default: no notifications.",
-     .kind = KIND_DATASET, .redis_names = {"notify-keyspace-events"}},
+     .kind = CAKE__FLAG_DATASET, .redis_names = {"notify-keyspace-events"}},
     {"redis-cert", "FILE", "Enables TLS on the Redis port with this certificate, in PEM format. Requires --redis-key."},
     {"redis-key", "FILE", "The private key for --redis-cert, in PEM format."},
     {"redis-max-clients", "N", "The maximum number of concurrent Redis connections.", .fallback = "10000", .least = 1,
@@ -79,7 +78,7 @@ const flag_t serve_flags[] = {
      "32mb 8mb 60\".",
      .redis_names = {"client-output-buffer-limit"}},
     {"redis-script-timeout-ms", "N", "Aborts a Lua script after this time. An aborted script writes nothing.",
-     .fallback = "5000", .least = 1, .most = CAKE_REDIS_SCRIPT_TIMEOUT_MAX_MS, .kind = KIND_LIVE,
+     .fallback = "5000", .least = 1, .most = CAKE_REDIS_SCRIPT_TIMEOUT_MAX_MS, .kind = CAKE__FLAG_PORT,
      .redis_names = {"lua-time-limit", "busy-reply-threshold"}},
     {"users", "FILE",
      "Requires HTTP and Redis clients to log in as one of the users in this file. To create the file, see datacake "
@@ -111,13 +110,13 @@ const flag_t serve_flags[] = {
     {"acceptors", "MODE",
      "auto or manual. Selects how the voters, the nodes that store registers, are chosen and replaced. With manual, "
      "you do that with datacake acceptors --set.",
-     .fallback = "auto", .kind = KIND_LIVE},
+     .fallback = "auto", .kind = CAKE__FLAG_OPTION},
     {"acceptors-patience-s", "N",
      "Selects the timers of version 0.3.0 for the registers: a voter that has lost its data is replaced after this "
      "many seconds, and a voter that is only down after 30 times as long. Default: not set.",
      .least = 1, .most = 86400},
     {"replace-after", "SECONDS", "How long a node may be unreachable before its votes move to another node.",
-     .fallback = "300", .least = 1, .most = 31536000, .kind = KIND_LIVE},
+     .fallback = "300", .least = 1, .most = 31536000, .kind = CAKE__FLAG_OPTION},
     {"max-memory-mib", "N",
      "The maximum total size of keys and values, in MiB. Requires --storage memory. Default: no limit.", .least = 1,
      .most = 1u << 30},
@@ -128,10 +127,10 @@ const flag_t serve_flags[] = {
     {"max-tombstones", "N",
      "While a keyspace has more tombstones than this, a replica that is down is removed from the cluster after one "
      "minute instead of 24 hours, so that they can be purged.",
-     .fallback = "4000000", .least = 1, .most = UINT64_C(1) << 40, .kind = KIND_LIVE},
+     .fallback = "4000000", .least = 1, .most = UINT64_C(1) << 40, .kind = CAKE__FLAG_OPTION},
     {"max-value-mib", "N",
      "The maximum size of a value, in MiB. Only the strings of consistent databases can exceed 46.", .fallback = "16",
-     .least = 1, .most = CAKE_REDIS_STRING_MAX >> 20, .kind = KIND_LIVE, .redis_names = {"proto-max-bulk-len"}},
+     .least = 1, .most = CAKE_REDIS_STRING_MAX >> 20, .kind = CAKE__FLAG_OPTION, .redis_names = {"proto-max-bulk-len"}},
     {"max-body-mib", "N",
      "The maximum total size of the HTTP bodies that are held in memory at the same time, in MiB. It must allow one "
      "document of --max-value-mib.",
@@ -154,7 +153,7 @@ const flag_t serve_flags[] = {
      "dot are rejected to prevent DNS rebinding. Repeatable."},
     {"cluster-key", "FILE",
      "Encrypts and authenticates all traffic between nodes with the cluster key in this file. Create a key with "
-     "datacake keygen. Default: the key in $" SECURITY_KEY_VARIABLE ", if that variable is set."},
+     "datacake keygen. Default: the key in $" CAKE__KEY_VARIABLE ", if that variable is set."},
     {"tls-cert", "FILE",
      "Enables mTLS for RPC between nodes with this certificate, in PEM format. Requires --tls-key and --tls-ca. To "
      "protect gossip as well, also set --cluster-key."},
@@ -164,11 +163,11 @@ const flag_t serve_flags[] = {
      "Makes backups on a schedule, in this directory or in s3://BUCKET/PREFIX. One of the nodes with this location "
      "makes each backup. S3 requires AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the environment, and also uses "
      "AWS_REGION and AWS_ENDPOINT_URL. Default: no scheduled backups.",
-     .kind = KIND_BACKUP},
+     .kind = CAKE__FLAG_BACKUP},
     {"backup-every", "DURATION", "The interval of scheduled backups, such as 30m, 6h or 7d.", .fallback = "24h",
-     .kind = KIND_BACKUP},
+     .kind = CAKE__FLAG_BACKUP},
     {"backup-keep", "N", "The number of complete scheduled backups that are kept.", .fallback = "7", .least = 1,
-     .most = 100000, .kind = KIND_BACKUP},
+     .most = 100000, .kind = CAKE__FLAG_BACKUP},
     {"demo-faults", NULL,
      "Simulates network partitions for datacake demo. On SIGHUP, the node blocks the addresses that are listed in "
      "DATA_DIR/blocked, and shifts its clock by the number of milliseconds in DATA_DIR/clock-offset-ms."},
@@ -182,17 +181,17 @@ const flag_t serve_flags[] = {
     {NULL, NULL, NULL},
 };
 
-const flag_t *serve_flag_find(const char *name)
+const cake__flag_t *cake__flag_find(const char *name)
 {
-    for (const flag_t *flag = serve_flags; flag->name != NULL; flag++)
+    for (const cake__flag_t *flag = cake__flags; flag->name != NULL; flag++)
         if (strcmp(flag->name, name) == 0)
             return flag;
     return NULL;
 }
 
-const flag_t *serve_flag_of_directive(const char *name)
+const cake__flag_t *cake__flag_of_directive(const char *name)
 {
-    for (const flag_t *flag = serve_flags; flag->name != NULL; flag++) {
+    for (const cake__flag_t *flag = cake__flags; flag->name != NULL; flag++) {
         for (size_t i = 0; i < sizeof flag->redis_names / sizeof flag->redis_names[0]; i++)
             if (flag->redis_names[i] != NULL && strcmp(flag->redis_names[i], name) == 0)
                 return flag;

@@ -1,0 +1,90 @@
+#include "server/admin/settings_service.h"
+
+#include "server/admin/settings.h"
+
+#include <stdio.h>
+
+#define REQUEST_MAX (SETTING_VALUE_MAX + 256u)
+
+typedef struct {
+    http_t *http;
+    cake_rpc_call_t *call;
+} job_t;
+
+static int change_requested(http_t *http, cake_slice_t body, char why[ARGS_MESSAGE_MAX])
+{
+    char text[REQUEST_MAX + 1] = "";
+    int64_t moved_keys;
+    if (body.len > REQUEST_MAX) {
+        (void)snprintf(why, ARGS_MESSAGE_MAX, "a value can have at most %u bytes", SETTING_VALUE_MAX);
+        return CAKE_ETOOBIG;
+    }
+    if (body.len == 0 || memchr(body.data, '\0', body.len) == NULL)
+        return CAKE_EPARSE;
+    memcpy(text, body.data, body.len);
+    const char *name = text + strlen(text) + 1, *end = text + body.len, *separator = name + strlen(name);
+    const setting_request_t request = {text, name, separator < end ? separator + 1 : NULL,
+                                       separator < end ? (size_t)(end - separator - 1) : 0};
+    const int err = settings_run_change(http, &request, &moved_keys, why);
+    explicit_bzero(text, sizeof text);
+    return err;
+}
+
+static void reply(cake_rpc_call_t *call, int err, const char *why)
+{
+    char bytes[1 + ARGS_MESSAGE_MAX] = {(char)-err};
+    if (err != 0)
+        (void)snprintf(bytes + 1, ARGS_MESSAGE_MAX, "%s", *why != '\0' ? why : cake_strerror(err));
+    (void)cake_rpc_reply(call, bytes, 1 + strlen(bytes + 1));
+}
+
+static void *run_job(void *arg)
+{
+    const job_t job = *(job_t *)arg;
+    char why[ARGS_MESSAGE_MAX] = "";
+    free(arg);
+    reply(job.call, change_requested(job.http, cake_rpc_body(job.call), why), why);
+    settings_end_job(job.http);
+    http_leave(job.http);
+    return NULL;
+}
+
+/* A change can take minutes, so it gets a thread instead of one of the node's few workers. */
+static void serve_change(cake_rpc_call_t *call, void *arg)
+{
+    http_t *http = arg;
+    char why[ARGS_MESSAGE_MAX];
+    pthread_t thread;
+    if (!http_enter(http)) {
+        reply(call, CAKE_ECLOSED, "the server is stopping, so nothing has changed; try again");
+        return;
+    }
+    if (settings_begin_job(http, why)) {
+        job_t *job = malloc(sizeof *job);
+        if (job != NULL)
+            *job = (job_t){http, call};
+        if (job != NULL && pthread_create(&thread, NULL, run_job, job) == 0) {
+            (void)pthread_detach(thread);
+            return;
+        }
+        free(job);
+        settings_end_job(http);
+        (void)snprintf(why, sizeof why, "the server lacks the memory or a thread for the request; try again later");
+    }
+    reply(call, CAKE_EBUSY, why);
+    http_leave(http);
+}
+
+int settings_service_start(http_t *http)
+{
+    static const cake_rpc_method_t methods[] = {{"change", serve_change, 0}};
+    const cake_rpc_service_t service = {.name = CAKE__SETTINGS_SERVER, .methods = methods, .count = 1, .arg = http};
+    const int err = cake_node_add_service(http->options.node, &service);
+    return err != 0 ? err : cake_node_publish(http->options.node, CAKE__SETTINGS_SERVER, "1", 1);
+}
+
+void settings_service_stop(http_t *http)
+{
+    if (http != NULL)
+        (void)cake_node_remove_service(http->options.node, CAKE__SETTINGS_SERVER); /* The start may have failed. */
+}

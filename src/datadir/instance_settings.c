@@ -1,0 +1,211 @@
+/* instance_settings.c lists and changes the cluster settings for a program.
+ *
+ * A server knows all settings, and lets the other servers check a value. A change therefore goes to a server if one is
+ * up. Otherwise, the instance itself stores the options of its parts and the settings of its consistent databases. */
+#include "datadir/instance.h"
+
+#include "base/number.h"
+#include "datadir/json.h"
+#include "datadir/settings/for_server.h"
+#include "resp/server/for_server.h"
+
+#include <sqlite3.h>
+
+#define ATTEMPTS_MAX 8u /* A change starts again this often while other settings keep changing. */
+
+static int read_stored(const cake__instance_t *instance, cake__owned_settings_t *stored)
+{
+    return cake__cluster_settings_read(instance->follower.replica, cake__owned_settings_set, stored);
+}
+
+static int append_text(const char *const *columns, void *buffer)
+{
+    const char *text = columns[0] != NULL ? columns[0] : "";
+    cake__put_bytes(buffer, text, strlen(text));
+    return ((cake__buf_t *)buffer)->err;
+}
+
+/* Appends the result of a query on the stored values, and frees the query, which is NULL without memory. */
+static int evaluate(char *query, const cake__owned_settings_t *stored, cake__buf_t *out)
+{
+    const int err =
+        query == NULL ? CAKE_ENOMEM : cake__json_query(query, cake__buf_slice(&stored->body), append_text, out);
+    sqlite3_free(query);
+    return err;
+}
+
+/* Appends nothing if the cluster stores no value. */
+static int find_value(const cake__owned_settings_t *stored, const char *name, cake__buf_t *out)
+{
+    return evaluate(sqlite3_mprintf("SELECT value FROM json_each(?1) WHERE key = %Q", name), stored, out);
+}
+
+/* ---- Listing ----------------------------------------------------------------------------------------------------- */
+
+/* Each setting is a flag byte, its name and its value. Both strings end with a zero byte. */
+static int add_setting(cake__buf_t *list, const char *name, const char *value, bool is_stored)
+{
+    cake__put_u8(list, is_stored);
+    cake__put_bytes(list, name, strlen(name) + 1);
+    cake__put_bytes(list, value, strlen(value) + 1);
+    return list->err;
+}
+
+/* The stored values also include the encrypted passwords and the progress of changes, which have no flag. */
+static int add_stored(const char *const *columns, void *list)
+{
+    if (columns[0] == NULL || columns[1] == NULL)
+        return CAKE_ECORRUPT;
+    int64_t db;
+    const bool is_database =
+        strncmp(columns[0], "db.", 3) == 0 && cake__number_of(cake__slice_str(columns[0] + 3), &db);
+    return is_database || cake__flag_find(columns[0]) != NULL ? add_setting(list, columns[0], columns[1], true) : 0;
+}
+
+static int add_unstored(const cake__instance_t *instance, const cake__owned_settings_t *stored, cake__buf_t *list)
+{
+    int err = 0;
+    for (const cake__flag_t *flag = cake__flags; err == 0 && flag->name != NULL; flag++) {
+        cake__buf_t value = {.alloc = list->alloc};
+        char configured[CAKE__FLAG_RULE_TEXT];
+        if (flag->kind == CAKE__FLAG_OPTION && (err = find_value(stored, flag->name, &value)) == 0 && value.len == 0) {
+            cake__flag_format_option(flag, &instance->follower.configured, configured);
+            err = add_setting(list, flag->name, configured, false);
+        }
+        cake__buf_free(&value);
+    }
+    return err;
+}
+
+#ifdef CAKE__HAS_REDIS
+static void add_shared(const cake__redis_shared_t *shared, void *list)
+{
+    (void)add_setting(list, shared->name, shared->value, shared->is_stored);
+}
+
+static int add_dataset(const cake__instance_t *instance, cake__buf_t *list)
+{
+    cake_redis_t *redis = cake__redis_find(instance->parts.node);
+    if (redis == NULL)
+        return 0;
+    cake__redis_refresh_shared(redis);
+    const int err = cake__redis_list_shared(redis, add_shared, list);
+    return err != 0 ? err : list->err;
+}
+
+static int change_dataset(const cake__instance_t *instance, const char *name, const char *value, char *why)
+{
+    cake_redis_t *redis = cake__redis_find(instance->parts.node);
+    return redis == NULL ? CAKE_ENOTFOUND : cake__redis_set_shared(redis, name, value, why);
+}
+#else
+static int add_dataset(const cake__instance_t *instance, cake__buf_t *list)
+{
+    return 0;
+}
+
+static int change_dataset(const cake__instance_t *instance, const char *name, const char *value, char *why)
+{
+    return CAKE_ENOTFOUND;
+}
+#endif
+
+int cake_instance_list_settings(cake_instance_t *parts, cake_setting_fn fn, void *arg)
+{
+    const cake__instance_t *instance = (const cake__instance_t *)parts;
+    cake__owned_settings_t stored = {0};
+    cake__buf_t list = {.alloc = cake__alloc_or_default(NULL)};
+    int err = parts == NULL || fn == NULL ? CAKE_EINVAL : read_stored(instance, &stored);
+    if (err == 0)
+        err = add_dataset(instance, &list);
+    if (err == 0)
+        err = add_unstored(instance, &stored, &list);
+    if (err == 0)
+        err = cake__json_query("SELECT key, value FROM json_each(?1) ORDER BY key", cake__buf_slice(&stored.body),
+                               add_stored, &list);
+    for (size_t at = 0; err == 0 && at < list.len;) {
+        const char *name = (const char *)list.data + at + 1, *value = name + strlen(name) + 1;
+        fn(&(cake_setting_t){name, value, list.data[at] != 0}, arg);
+        at += strlen(name) + strlen(value) + 3;
+    }
+    cake__buf_free(&stored.body);
+    cake__buf_free(&list);
+    return err;
+}
+
+/* ---- Changing ---------------------------------------------------------------------------------------------------- */
+
+/* `first` receives the value that the first attempt has found. A later attempt must not overwrite another value. */
+static int attempt_change(const cake__instance_t *instance, const char *name, const char *value, unsigned attempt,
+                          cake__buf_t *first, char *why)
+{
+    cake__owned_settings_t stored = {0};
+    cake__buf_t current = {.alloc = first->alloc}, body = {.alloc = first->alloc};
+    int err = read_stored(instance, &stored);
+    if (err == 0)
+        err = find_value(&stored, name, attempt == 0 ? first : &current);
+    const cake_slice_t found = cake__buf_slice(&current);
+    if (err == 0 && attempt > 0 && !cake__slice_equal(found, cake__buf_slice(first)) &&
+        !cake__slice_equal(found, cake__slice_str(value != NULL ? value : ""))) {
+        (void)snprintf(why, CAKE__SETTINGS_REASON_TEXT,
+                       "another client has just changed %s, so this change was not made", name);
+        err = CAKE_EBUSY;
+    }
+    if (err == 0)
+        err = evaluate(sqlite3_mprintf("SELECT json_patch(?1, json_object(%Q, %Q))", name, value), &stored, &body);
+    const bool is_unchanged = stored.revision == 0 && value == NULL;
+    if (err == 0)
+        err = cake__cluster_settings_write(
+            instance->follower.replica,
+            (cake__settings_copy_t){stored.revision, is_unchanged ? cake__slice("", 0) : cake__buf_slice(&body)}, why);
+    cake__buf_free(&stored.body);
+    cake__buf_free(&current);
+    cake__buf_free(&body);
+    return err;
+}
+
+static int change_option(const cake__instance_t *instance, const cake__flag_t *flag, const char *value, char *why)
+{
+    char rule[CAKE__FLAG_RULE_TEXT];
+    if (value != NULL && !cake__flag_read_option(flag, value, &(cake__cluster_options_t){0}, rule)) {
+        (void)snprintf(why, CAKE__SETTINGS_REASON_TEXT, "%s must be %s, not \"%.80s\"", flag->name, rule, value);
+        return CAKE_EINVAL;
+    }
+    cake__buf_t first = {.alloc = cake__alloc_or_default(NULL)};
+    int err = CAKE_ECONFLICT;
+    for (unsigned attempt = 0; err == CAKE_ECONFLICT && attempt < ATTEMPTS_MAX; attempt++) {
+        why[0] = '\0';
+        err = attempt_change(instance, flag->name, value, attempt, &first, why);
+    }
+    cake__buf_free(&first);
+    return err == CAKE_EBUSY ? CAKE_ECONFLICT : err;
+}
+
+static int change_without_server(const cake__instance_t *instance, const char *name, const char *value, char *why)
+{
+    const cake__flag_t *flag = cake__flag_find(name);
+    if (flag != NULL && flag->kind == CAKE__FLAG_OPTION)
+        return change_option(instance, flag, value, why);
+    const int err = change_dataset(instance, name, value, why);
+    if (err == CAKE_ENOTFOUND)
+        (void)snprintf(why, CAKE__SETTINGS_REASON_TEXT,
+                       "this node has no setting %.60s, and no server is up that could have it", name);
+    return err;
+}
+
+int cake_instance_set_setting(cake_instance_t *parts, const char *name, const char *value,
+                              cake_cluster_outcome_t *outcome)
+{
+    cake_cluster_outcome_t result = {0};
+    uint16_t server_id = 0;
+    if (parts == NULL || name == NULL || !cake__outcome_is_valid(outcome))
+        return CAKE_EINVAL;
+    int err = cake__cluster_settings_find_server(parts->node, &server_id);
+    if (err == 0)
+        err = cake__cluster_settings_ask_server(parts->store, server_id, name, value, result.message);
+    else if (err == CAKE_ENOTFOUND)
+        err = change_without_server((const cake__instance_t *)parts, name, value, result.message);
+    if (err == 0)
+        result.message[0] = '\0';
+    return cake__outcome_deliver(&result, err, outcome);
+}
