@@ -9,17 +9,20 @@
 
 #include <datacake/shards.h>
 
-/* A fence is (attempt << 4) | STRONG_BIT | stage. Each attempt has a new number, so the leader rejects the delayed
- * commands of an earlier attempt. The numbers of the stages are stored, and must not change. The health of the Redis
- * port recognizes STAGE_EXPORTED too. */
+/* The *fence* is a fencing token that the Raft group stores for a consistent database. While the fence is not 0, the
+ * leader rejects the commands of clients, and runs only the batches that present the same number.
+ *
+ * The fence is (attempt << 4) | STRONG_BIT | stage. Each attempt has a new number, so the leader also rejects the
+ * delayed commands of an earlier attempt. The numbers of the stages are stored, and must not change. The health of the
+ * Redis port recognizes STAGE_EXPORTED too. */
 typedef enum stage {
-    STAGE_NONE,
-    STAGE_CLAIMED,
-    STAGE_IMPORTING,
-    STAGE_MERGING,
-    STAGE_IMPORTED,
-    STAGE_EXPORTING,
-    STAGE_EXPORTED
+    STAGE_NONE,      /* The database is open to clients. */
+    STAGE_CLOSED,    /* The database is closed to clients, and no copy has begun. */
+    STAGE_IMPORTING, /* The other mode has all keys, and the consistent database has a partial copy. */
+    STAGE_MERGING,   /* The consistent database has keys of its own, and is receiving the old keys that it lacks. */
+    STAGE_IMPORTED,  /* The consistent database has all keys, and the old keys are being deleted. */
+    STAGE_EXPORTING, /* The consistent database has all keys, and the other mode has a partial copy. */
+    STAGE_EXPORTED   /* The other mode has all keys. */
 } stage_t;
 
 #define STAGE_BITS UINT64_C(7)
@@ -171,7 +174,7 @@ static bool take_over(conversion_t *conversion)
         return true;
     if (was_strong == conversion->is_strong && (request->is_to_consistent || !was_import))
         return enter_stage(conversion, stage);
-    if (stage == STAGE_CLAIMED && request->may_take_over)
+    if (stage == STAGE_CLOSED && request->may_take_over)
         return enter_stage(conversion, stage);
     if (was_strong == conversion->is_strong && stage == STAGE_IMPORTING && request->may_take_over)
         return enter_stage(conversion, STAGE_EXPORTED); /* The other mode still has all keys. */
@@ -254,13 +257,13 @@ static bool count_consistent_keys(conversion_t *conversion, bool *has_keys)
     return true;
 }
 
-/* The first count spares a database that is in use from the fence. Only the count behind the fence is reliable. */
-static bool claim(conversion_t *conversion)
+/* The first count avoids closing a database that is in use. Only the count in the closed database is reliable. */
+static bool begin_import(conversion_t *conversion)
 {
     const conversion_request_t *request = conversion->request;
     bool has_keys = false;
     if (!count_consistent_keys(conversion, &has_keys) ||
-        (!has_keys && (!enter_stage(conversion, STAGE_CLAIMED) || !count_consistent_keys(conversion, &has_keys))))
+        (!has_keys && (!enter_stage(conversion, STAGE_CLOSED) || !count_consistent_keys(conversion, &has_keys))))
         return false;
     if (!has_keys || request->old_keys == OLD_KEYS_MERGE)
         return enter_stage(conversion, has_keys ? STAGE_MERGING : STAGE_IMPORTING);
@@ -284,9 +287,9 @@ static bool import_keys(conversion_t *conversion)
     if (current_stage(conversion) < STAGE_IMPORTED && conversion->request->old_keys != OLD_KEYS_DISCARD &&
         !find_any_key(&conversion->other, &has_old_keys))
         return false;
-    if (has_old_keys && ((current_stage(conversion) <= STAGE_CLAIMED && !claim(conversion)) || !copy(conversion)))
+    if (has_old_keys && ((current_stage(conversion) <= STAGE_CLOSED && !begin_import(conversion)) || !copy(conversion)))
         return false;
-    const stage_t last = conversion->request->stays_closed ? STAGE_CLAIMED : STAGE_NONE;
+    const stage_t last = conversion->request->stays_closed ? STAGE_CLOSED : STAGE_NONE;
     if (current_stage(conversion) < last && !enter_stage(conversion, last))
         return false;
     return visit_nodes(conversion, true, conversion->is_strong ? CHANGE_FROM_REGISTERS : CHANGE_FROM_STORE) &&
@@ -296,7 +299,7 @@ static bool import_keys(conversion_t *conversion)
 
 /* ---- Out of the mode consistent ---------------------------------------------------------------------------------- */
 
-/* The first check runs while clients can still change the type of a key, so it is repeated behind the fence. */
+/* The first check runs while clients can still change the type of a key, so the closed database is checked again. */
 static bool begin_export(conversion_t *conversion)
 {
     const conversion_request_t *request = conversion->request;
@@ -316,7 +319,7 @@ static bool begin_export(conversion_t *conversion)
 
 static bool export_keys(conversion_t *conversion)
 {
-    if (current_stage(conversion) <= STAGE_CLAIMED && !begin_export(conversion))
+    if (current_stage(conversion) <= STAGE_CLOSED && !begin_export(conversion))
         return false;
     if (current_stage(conversion) == STAGE_EXPORTING) {
         if (!delete_keys(&conversion->other))
@@ -343,7 +346,6 @@ static const char *keyspace_of(const conversion_t *conversion)
 /* The level `all` puts each write on every node before the source is deleted. */
 static bool open_other_mode(conversion_t *conversion)
 {
-    static const char *const all_keys[] = {""};
     const http_options_t *node = conversion->node;
     const bool is_strong = conversion->is_strong;
     cake_redis_db_t db = {.level = is_strong ? CAKE_NONE : CAKE_ALL, .is_strong = is_strong};
@@ -355,12 +357,8 @@ static bool open_other_mode(conversion_t *conversion)
     options.registers = node->registers;
     options.strong_prefixes = conversion->modes->prefixes;
     options.strong_prefix_count = conversion->modes->prefix_count;
-    conversion->other = (key_source_t){.port = &conversion->other_port,
-                                       .can_scan = !is_strong,
-                                       .registers = node->registers,
-                                       .keyspace = db.keyspace,
-                                       .prefixes = is_strong ? all_keys : conversion->modes->prefixes,
-                                       .prefix_count = is_strong ? 1 : conversion->modes->prefix_count};
+    conversion->other = source_in_storage(is_strong ? STORAGE_REGISTERS : STORAGE_STORE, db.keyspace, conversion->modes,
+                                          node->registers, &conversion->other_port);
     const int err = cake_redis_open(node->store, &options, &conversion->other_port.redis);
     return err == 0 || problem_set(conversion->problem, PROBLEM_FATAL, "cannot open the keys of mode %s: %s",
                                    conversion->request->mode, cake_strerror(err));
@@ -451,7 +449,7 @@ bool conversion_find_unfinished(const conversion_host_t *host, unsigned db, unfi
         *out = (unfinished_conversion_t){record_awaited_mode(host->node, db)};
     else
         *out = (unfinished_conversion_t){(conversion.consistent_port.fence & STRONG_BIT) != 0 ? "strong" : "data",
-                                         stage == STAGE_IMPORTING || stage >= STAGE_EXPORTING, stage == STAGE_CLAIMED};
+                                         stage == STAGE_IMPORTING || stage >= STAGE_EXPORTING, stage == STAGE_CLOSED};
     return has_fence;
 }
 

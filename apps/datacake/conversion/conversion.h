@@ -1,10 +1,10 @@
 /* conversion.h moves the keys of a database into or out of the mode consistent, on a node of a running cluster.
  *
  * Both directions run while all nodes serve the database as consistent, so no client can change the keys of the other
- * mode. The node reaches those keys through a private Redis port. A fence (datacake/redis.h) keeps clients
- * away from the consistent keys, and records the stage, from which a repeated conversion continues:
+ * mode. The node reaches those keys through a private Redis port. A fencing token, the *fence* (datacake/redis.h),
+ * closes the consistent database to clients, and records the stage from which a repeated conversion continues:
  *
- *   into consistent:    none ─▶ CLAIMED ─▶ IMPORTING or MERGING ─▶ IMPORTED ─▶ none
+ *   into consistent:    none ─▶ CLOSED  ─▶ IMPORTING or MERGING ─▶ IMPORTED ─▶ none
  *                               is empty?  copy and verify         delete the source
  *
  *   out of consistent:  none ─▶ EXPORTING ─▶ EXPORTED
@@ -31,9 +31,9 @@ typedef struct conversion_request {
     bool is_to_consistent;
     char mode[8]; /* This is the other mode: data, cache or strong. */
     old_keys_t old_keys;
-    /* A conversion out of the mode may start at CLAIMED, and may discard the partial copy of IMPORTING. */
+    /* A conversion out of the mode may start at CLOSED, and may discard the partial copy of IMPORTING. */
     bool may_take_over;
-    bool stays_closed; /* A conversion into the mode ends at CLAIMED, because one out of the mode follows. */
+    bool stays_closed; /* A conversion into the mode ends at CLOSED, because one out of the mode follows. */
 } conversion_request_t;
 
 typedef struct conversion_result {
@@ -68,7 +68,7 @@ bool conversion_check(const conversion_host_t *host, const conversion_request_t 
 typedef struct unfinished_conversion {
     const char *mode;     /* This is the other mode, data or strong. It is NULL if no conversion is unfinished. */
     bool can_end_outside; /* A conversion to that mode can continue or cancel the unfinished one. */
-    bool is_claimed;      /* The fence is at CLAIMED. */
+    bool is_closed;       /* The fence is at CLOSED. */
 } unfinished_conversion_t;
 
 /* Examines a consistent database. Returns false after a problem. */

@@ -26,20 +26,10 @@ static void reject_key(fitness_t *fitness, stored_key_t *key, const char *reason
     fitness->unfit_count++;
 }
 
-static bool becomes_register(const key_source_t *target, cake_slice_t name)
-{
-    for (size_t i = 0; i < target->prefix_count; i++) {
-        const size_t len = strlen(target->prefixes[i]);
-        if (len == 0 || (name.len >= len && memcmp(name.data, target->prefixes[i], len) == 0))
-            return true;
-    }
-    return false;
-}
-
 /* Returns NULL if the name, the type and the length of the key fit. */
 static const char *find_obstacle(const fitness_t *fitness, const stored_key_t *key)
 {
-    const bool is_strong = becomes_register(fitness->target, key->name);
+    const bool is_strong = key_has_prefix(key->name, fitness->target->prefixes, fitness->target->prefix_count);
     if (key->type == CAKE_RDB_STREAM)
         return "is a stream";
     if (is_strong && key->type != CAKE_RDB_STRING)

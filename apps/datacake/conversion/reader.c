@@ -81,14 +81,27 @@ static redisReply *list_registers(const key_source_t *source, const char *prefix
     return names;
 }
 
-key_source_t running_source(const redis_modes_t *modes, cake_registers_t *registers, port_t *port)
+key_storage_t running_storage(const redis_modes_t *modes, const cake_redis_db_t *db)
+{
+    if (db == NULL)
+        return STORAGE_NONE;
+    return redis_modes_is_consistent(modes, db) ? STORAGE_DATASET : db->is_strong ? STORAGE_REGISTERS : STORAGE_STORE;
+}
+
+key_source_t source_in_storage(key_storage_t storage, const char *keyspace, const redis_modes_t *modes,
+                               cake_registers_t *registers, port_t *port)
 {
     static const char *const all_keys[] = {""};
+    if (storage == STORAGE_REGISTERS)
+        return (key_source_t){port, false, registers, keyspace, all_keys, 1};
+    const size_t prefix_count = storage == STORAGE_STORE ? modes->prefix_count : 0;
+    return (key_source_t){port, true, registers, keyspace, modes->prefixes, prefix_count};
+}
+
+key_source_t running_source(const redis_modes_t *modes, cake_registers_t *registers, port_t *port)
+{
     const cake_redis_db_t *db = redis_modes_find(modes, port->db);
-    if (db->is_strong)
-        return (key_source_t){port, false, registers, db->keyspace, all_keys, 1};
-    const size_t prefix_count = redis_modes_is_consistent(modes, db) ? 0 : modes->prefix_count;
-    return (key_source_t){port, true, registers, db->keyspace, modes->prefixes, prefix_count};
+    return source_in_storage(running_storage(modes, db), db->keyspace, modes, registers, port);
 }
 
 bool walk_keys(const key_source_t *source, key_page_fn visit, void *arg)

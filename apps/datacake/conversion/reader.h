@@ -27,6 +27,21 @@ typedef struct key_source {
     size_t prefix_count;
 } key_source_t;
 
+/* A mode keeps its keys in one of these storages. A database that does not exist has STORAGE_NONE. */
+typedef enum key_storage {
+    STORAGE_NONE,
+    STORAGE_STORE,     /* The modes data and cache use a keyspace of the store, and registers for strong prefixes. */
+    STORAGE_REGISTERS, /* The mode strong uses only registers. */
+    STORAGE_DATASET    /* The mode consistent uses the replicated state of a Raft group. */
+} key_storage_t;
+
+/* The database may be NULL. */
+key_storage_t running_storage(const redis_modes_t *modes, const cake_redis_db_t *db);
+
+/* Describes the keys that the port reaches in a storage. Only the strong prefixes of the modes are used. */
+key_source_t source_in_storage(key_storage_t storage, const char *keyspace, const redis_modes_t *modes,
+                               cake_registers_t *registers, port_t *port);
+
 /* Describes the keys of the port's database, which must be among the modes. */
 key_source_t running_source(const redis_modes_t *modes, cake_registers_t *registers, port_t *port);
 

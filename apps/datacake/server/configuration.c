@@ -22,9 +22,8 @@ static json_t *setting_from_text(text_t *text)
 
 static void describe_database(text_t *text, const redis_modes_t *modes, const cake_redis_db_t *db, bool has_wildcard)
 {
-    char default_keyspace[16];
-    snprintf(default_keyspace, sizeof default_keyspace, "redis-%u", db->number);
-    const bool has_own_keyspace = strcmp(db->keyspace, default_keyspace) != 0;
+    char default_keyspace[CAKE_KEYSPACE_NAME_MAX + 1];
+    const bool has_own_keyspace = strcmp(db->keyspace, redis_default_keyspace(db->number, default_keyspace)) != 0;
     if (has_wildcard && redis_modes_is_consistent(modes, db) && !has_own_keyspace)
         return;
     text_printf(text, "%s%u=%s", text->len == 0 ? "" : " ", db->number, redis_modes_name(modes, db));

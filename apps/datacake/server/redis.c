@@ -3,6 +3,7 @@
 #include "server/addresses.h"
 #include "server/memory.h"
 #include "server/metrics/resources.h"
+#include "server/options/redis_modes.h"
 
 #include <errno.h>
 #include <stdio.h>
@@ -27,7 +28,7 @@ static bool parse_db(const char *text, cake_redis_db_t *db, char name[CAKE_KEYSP
     if (end == text || *end != '=' || number >= CAKE_REDIS_DBS_MAX || strlen(end) >= sizeof(words))
         return false;
     snprintf(words, sizeof(words), "%s", end + 1);
-    snprintf(name, CAKE_KEYSPACE_NAME_MAX + 1, "redis-%lu", number);
+    (void)redis_default_keyspace((unsigned)number, name);
     const char *word = strtok_r(words, ",", &rest);
     if (word == NULL)
         return false;

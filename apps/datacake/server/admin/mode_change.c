@@ -1,6 +1,7 @@
 #include "server/admin/mode_change.h"
 
 #include "conversion/prefixes.h"
+#include "conversion/reader.h"
 #include "conversion/record.h"
 #include "server/admin/collect.h"
 #include "server/admin/diagnosis.h"
@@ -12,11 +13,8 @@
 #define PAUSE_NS        50000000
 #define KEYSPACE_OPTION ",keyspace="
 
-/* A mode keeps its keys in one of these places. */
-typedef enum home { HOME_NONE, HOME_STORE, HOME_REGISTERS, HOME_DATASET } home_t;
-
 typedef struct db_mode {
-    home_t home;
+    key_storage_t storage;
     char keyspace[CAKE_KEYSPACE_NAME_MAX + 1];
 } db_mode_t;
 
@@ -27,8 +25,8 @@ typedef struct db_change {
     json_t *stored;   /* The change has last seen or written this value of the setting. NULL means none. */
     bool can_go_back; /* The database had no unfinished conversion before the change. */
     bool has_changed; /* The database is no longer as the change has found it. */
-    bool has_turn;    /* The change has set is_converting. */
-    bool has_claim;   /* The dataset has all keys, and its fence is at CLAIMED for the conversion that follows. */
+    bool has_lock;    /* The change has set is_converting, which lets a node run only one conversion at a time. */
+    bool is_closed;   /* The dataset has all keys, and stays closed to clients for the conversion that follows. */
     bool has_failed;  /* A check or a conversion has failed, for the reason in `why`. */
     int64_t moved_keys;
     char *why;
@@ -91,26 +89,32 @@ bool mode_change_convert(http_t *http, const conversion_request_t *request, conv
 
 /* ---- Modes ------------------------------------------------------------------------------------------------------- */
 
-static home_t home_of(const char *value)
+static key_storage_t storage_of(const char *value)
 {
     const size_t len = strcspn(value, ",");
     if (len == 0)
-        return HOME_NONE;
+        return STORAGE_NONE;
     if (strncmp(value, "consistent", len) == 0)
-        return HOME_DATASET;
-    return strncmp(value, "strong", len) == 0 ? HOME_REGISTERS : HOME_STORE;
+        return STORAGE_DATASET;
+    return strncmp(value, "strong", len) == 0 ? STORAGE_REGISTERS : STORAGE_STORE;
 }
 
-static const char *mode_of(home_t home)
+static const char *mode_of(key_storage_t storage)
 {
-    return home == HOME_REGISTERS ? "strong" : home == HOME_STORE ? "data" : NULL;
+    return storage == STORAGE_REGISTERS ? "strong" : storage == STORAGE_STORE ? "data" : NULL;
+}
+
+static bool is_default_keyspace(unsigned db, const char *keyspace)
+{
+    char name[CAKE_KEYSPACE_NAME_MAX + 1];
+    return strcmp(keyspace, redis_default_keyspace(db, name)) == 0;
 }
 
 /* The result means nothing unless the value passes the check of the nodes. */
 static db_mode_t read_mode(unsigned db, const char *value)
 {
-    db_mode_t mode = {home_of(value)};
-    (void)snprintf(mode.keyspace, sizeof mode.keyspace, "redis-%u", db);
+    db_mode_t mode = {storage_of(value)};
+    (void)redis_default_keyspace(db, mode.keyspace);
     for (const char *name = value; (name = strstr(name, KEYSPACE_OPTION)) != NULL;) {
         name += strlen(KEYSPACE_OPTION);
         (void)snprintf(mode.keyspace, sizeof mode.keyspace, "%.*s", (int)strcspn(name, ","), name);
@@ -122,7 +126,7 @@ static db_mode_t running_mode(const db_change_t *change)
 {
     const redis_modes_t *modes = change->http->options.redis_modes;
     const cake_redis_db_t *db = redis_modes_find(modes, change->db);
-    db_mode_t mode = {db == NULL ? HOME_NONE : home_of(redis_modes_name(modes, db))};
+    db_mode_t mode = {running_storage(modes, db)};
     (void)snprintf(mode.keyspace, sizeof mode.keyspace, "%s", db == NULL ? "" : db->keyspace);
     return mode;
 }
@@ -146,11 +150,11 @@ static int refuse(db_change_t *change, const char *reason)
     return CAKE_ECONFLICT;
 }
 
-/* A node runs one conversion at a time, and the other nodes start none while it reports that. */
-static int take_turn(db_change_t *change)
+/* The other nodes start no conversion while the report of this node shows the lock. */
+static int take_lock(db_change_t *change)
 {
-    change->has_turn = change->has_turn || !atomic_exchange(&change->http->options.diagnosis->is_converting, true);
-    return change->has_turn ? 0 : refuse(change, "this node has just begun another conversion; try again");
+    change->has_lock = change->has_lock || !atomic_exchange(&change->http->options.diagnosis->is_converting, true);
+    return change->has_lock ? 0 : refuse(change, "this node has just begun another conversion; try again");
 }
 
 static int store_value(db_change_t *change, const char *value, mode_step_t step)
@@ -168,16 +172,16 @@ static int store_value(db_change_t *change, const char *value, mode_step_t step)
 }
 
 /* A conversion finds the keys of the other mode in the keyspace of the consistent database. */
-static int store_consistent(db_change_t *change, const char *keyspace, home_t from)
+static int store_consistent(db_change_t *change, const char *keyspace, key_storage_t from)
 {
     char value[CAKE_KEYSPACE_NAME_MAX + 32];
-    const bool is_default = strcmp(keyspace, read_mode(change->db, "").keyspace) == 0;
+    const bool is_default = is_default_keyspace(change->db, keyspace);
     (void)snprintf(value, sizeof value, "consistent%s%s", is_default ? "" : KEYSPACE_OPTION,
                    is_default ? "" : keyspace);
     return store_value(change, value, (mode_step_t){.old_mode = mode_of(from)});
 }
 
-static conversion_request_t request_for(const db_change_t *change, bool is_to_consistent, home_t other)
+static conversion_request_t request_for(const db_change_t *change, bool is_to_consistent, key_storage_t other)
 {
     conversion_request_t request = {change->db, is_to_consistent, .may_take_over = true};
     (void)snprintf(request.mode, sizeof request.mode, "%s", mode_of(other));
@@ -187,12 +191,12 @@ static conversion_request_t request_for(const db_change_t *change, bool is_to_co
 static int convert(db_change_t *change, conversion_request_t request)
 {
     conversion_result_t result = {0};
-    const int err = take_turn(change);
+    const int err = take_lock(change);
     if (err != 0)
         return err;
     const bool has_succeeded = mode_change_convert(change->http, &request, &result);
     change->has_changed |= has_succeeded || result.is_unfinished;
-    change->has_claim |= has_succeeded && request.stays_closed;
+    change->is_closed |= has_succeeded && request.stays_closed;
     if (change->can_go_back) /* A conversion that continues another one does not count the earlier keys. */
         change->moved_keys = (int64_t)result.copied;
     return has_succeeded ? 0 : refuse(change, result.problem.message);
@@ -202,13 +206,13 @@ static int enter_dataset(db_change_t *change, const db_mode_t *current, const db
 {
     const conversion_host_t host = host_of(change->http);
     problem_t problem;
-    if (current->home == HOME_NONE)
-        return store_consistent(change, target->keyspace, HOME_NONE);
-    const conversion_request_t request = request_for(change, true, current->home);
-    const int err = take_turn(change);
+    if (current->storage == STORAGE_NONE)
+        return store_consistent(change, target->keyspace, STORAGE_NONE);
+    const conversion_request_t request = request_for(change, true, current->storage);
+    const int err = take_lock(change);
     if (err != 0)
         return err;
-    return conversion_check(&host, &request, &problem) ? store_consistent(change, current->keyspace, current->home)
+    return conversion_check(&host, &request, &problem) ? store_consistent(change, current->keyspace, current->storage)
                                                        : refuse(change, problem.message);
 }
 
@@ -234,7 +238,9 @@ static int await_voters(db_change_t *change)
     return has_voters ? 0 : refuse(change, "the consistent databases lack some of their voters; see datacake groups");
 }
 
-/* Moves any keys that are missing into the dataset, unless they are already where the target wants them. */
+/* Runs the conversion into the dataset if the keys of a consistent database are still in another storage, because the
+ * change has just begun or an earlier change was interrupted. The conversion is skipped if that storage is the target
+ * and can keep the keys. For example, a return to data during the copy from data only discards the partial copy. */
 static int complete_dataset(db_change_t *change, const db_mode_t *target, bool was_consistent)
 {
     const conversion_host_t host = host_of(change->http);
@@ -245,14 +251,14 @@ static int complete_dataset(db_change_t *change, const db_mode_t *target, bool w
     change->can_go_back &= unfinished.mode == NULL || !was_consistent;
     if (!is_known)
         return refuse(change, problem.message);
-    if (unfinished.mode == NULL || (unfinished.is_claimed && change->has_claim))
+    if (unfinished.mode == NULL || (unfinished.is_closed && change->is_closed))
         return 0;
-    const home_t other = home_of(unfinished.mode);
-    const bool stays = other == target->home && strcmp(running_mode(change).keyspace, target->keyspace) == 0;
+    const key_storage_t other = storage_of(unfinished.mode);
+    const bool stays = other == target->storage && strcmp(running_mode(change).keyspace, target->keyspace) == 0;
     if (stays && unfinished.can_end_outside)
         return 0;
     conversion_request_t request = request_for(change, true, other);
-    request.stays_closed = target->home != HOME_DATASET;
+    request.stays_closed = target->storage != STORAGE_DATASET;
     const int err = stays ? 0 : await_voters(change);
     return err != 0 ? err : convert(change, request);
 }
@@ -260,16 +266,16 @@ static int complete_dataset(db_change_t *change, const db_mode_t *target, bool w
 static int leave_dataset(db_change_t *change, const db_mode_t *target)
 {
     const bool has_keyspace = strcmp(running_mode(change).keyspace, target->keyspace) == 0;
-    const int err = has_keyspace ? 0 : store_consistent(change, target->keyspace, HOME_NONE);
-    return err != 0 ? err : convert(change, request_for(change, false, target->home));
+    const int err = has_keyspace ? 0 : store_consistent(change, target->keyspace, STORAGE_NONE);
+    return err != 0 ? err : convert(change, request_for(change, false, target->storage));
 }
 
 static int move_keys(db_change_t *change, const db_mode_t *current, const db_mode_t *target)
 {
-    int err = current->home == HOME_DATASET ? 0 : enter_dataset(change, current, target);
+    int err = current->storage == STORAGE_DATASET ? 0 : enter_dataset(change, current, target);
     if (err == 0)
-        err = complete_dataset(change, target, current->home == HOME_DATASET);
-    return err != 0 || target->home == HOME_DATASET ? err : leave_dataset(change, target);
+        err = complete_dataset(change, target, current->storage == STORAGE_DATASET);
+    return err != 0 || target->storage == STORAGE_DATASET ? err : leave_dataset(change, target);
 }
 
 /* ---- Changes ----------------------------------------------------------------------------------------------------- */
@@ -291,14 +297,14 @@ static int check_unsharded(db_change_t *change)
 static int check_empty(db_change_t *change, const db_mode_t *current, const db_mode_t *target)
 {
     const conversion_host_t host = host_of(change->http);
-    const bool is_removed = target->home == HOME_NONE;
-    const bool is_named = strcmp(current->keyspace, read_mode(change->db, "").keyspace) != 0;
-    const bool hides = is_removed ? current->home != HOME_STORE || !is_named
-                                  : current->home == target->home && current->home != HOME_DATASET &&
+    const bool is_removed = target->storage == STORAGE_NONE;
+    const bool is_named = !is_default_keyspace(change->db, current->keyspace);
+    const bool hides = is_removed ? current->storage != STORAGE_STORE || !is_named
+                                  : current->storage == target->storage && current->storage != STORAGE_DATASET &&
                                         strcmp(current->keyspace, target->keyspace) != 0;
     bool has_keys = false;
     problem_t problem;
-    if (current->home == HOME_NONE || !hides)
+    if (current->storage == STORAGE_NONE || !hides)
         return 0;
     if (!conversion_find_key(&host, change->db, &has_keys, &problem))
         return refuse(change, problem.message);
@@ -316,19 +322,20 @@ static int change_to(db_change_t *change, const char *value)
     const db_mode_t current = running_mode(change);
     db_mode_t target = read_mode(change->db, effective == NULL ? "" : effective);
     text_free(&text);
-    const bool leaves = current.home == HOME_DATASET && target.home != HOME_DATASET;
+    const bool leaves = current.storage == STORAGE_DATASET && target.storage != STORAGE_DATASET;
     int err = effective == NULL ? CAKE_ENOMEM : leaves ? check_unsharded(change) : 0;
     if (err == 0)
         err = store_value(change, value, (mode_step_t){.is_preview = true, .keeps_groups = leaves});
     if (err == 0)
         err = check_empty(change, &current, &target);
-    if (leaves && target.home == HOME_NONE) /* The conversion of no keys deletes the records of the mode. */
-        target.home = HOME_STORE;
-    const bool moves = target.home == HOME_DATASET ||
-                       (target.home != HOME_NONE && current.home != HOME_NONE && current.home != target.home);
+    if (leaves && target.storage == STORAGE_NONE) /* The conversion of no keys deletes the records of the mode. */
+        target.storage = STORAGE_STORE;
+    const bool moves =
+        target.storage == STORAGE_DATASET ||
+        (target.storage != STORAGE_NONE && current.storage != STORAGE_NONE && current.storage != target.storage);
     if (err == 0 && moves)
         err = move_keys(change, &current, &target);
-    const bool keeps_groups = running_mode(change).home == HOME_DATASET && target.home != HOME_DATASET;
+    const bool keeps_groups = running_mode(change).storage == STORAGE_DATASET && target.storage != STORAGE_DATASET;
     return err != 0 ? err : store_value(change, value, (mode_step_t){.keeps_groups = keeps_groups});
 }
 
@@ -355,7 +362,7 @@ static void add_consequence(char why[ARGS_MESSAGE_MAX], int err, const char *con
 }
 
 /* Waits for the end of this node's conversion. The waiting requests leave half of the jobs to the other settings. */
-static int await_turn(http_t *http, const cluster_setting_t *setting, char why[ARGS_MESSAGE_MAX])
+static int await_conversions(http_t *http, const cluster_setting_t *setting, char why[ARGS_MESSAGE_MAX])
 {
     if (http->options.redis == NULL) {
         (void)snprintf(why, ARGS_MESSAGE_MAX, "%s belongs to the Redis port, and this node has none", setting->name);
@@ -383,14 +390,14 @@ static db_change_t begin_change(http_t *http, const cluster_setting_t *setting, 
 static void end_change(const db_change_t *change)
 {
     json_decref(change->stored);
-    if (change->has_turn)
+    if (change->has_lock)
         atomic_store(&change->http->options.diagnosis->is_converting, false);
 }
 
 int mode_change_run(http_t *http, const cluster_setting_t *setting, const char *value, int64_t *moved_keys,
                     char why[ARGS_MESSAGE_MAX])
 {
-    int err = await_turn(http, setting, why);
+    int err = await_conversions(http, setting, why);
     if (err != 0)
         return err;
     db_change_t change = begin_change(http, setting, why);
@@ -429,7 +436,7 @@ static int change_prefixes(db_change_t *change, const char *value, const char *b
 {
     int err = store_value(change, value, (mode_step_t){.is_preview = true});
     if (err == 0)
-        err = take_turn(change);
+        err = take_lock(change);
     if (err == 0)
         err = check_prefixes(change, value);
     if (err == 0)
@@ -443,7 +450,7 @@ int mode_change_set_prefixes(http_t *http, const cluster_setting_t *setting, con
                              char why[ARGS_MESSAGE_MAX])
 {
     char ignored[ARGS_MESSAGE_MAX];
-    int err = await_turn(http, setting, why);
+    int err = await_conversions(http, setting, why);
     if (err != 0)
         return err;
     db_change_t change = begin_change(http, setting, why);

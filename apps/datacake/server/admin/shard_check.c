@@ -133,8 +133,8 @@ httpd_next_t shard_check_start(request_t *request)
     if ((request->http->options.redis_modes->consistent_dbs >> db & 1) == 0) {
         request_refuse(request, 409, "conflict",
                        "database %u is not consistent on this node, and only a consistent database can be sharded; "
-                       "see: datacake help convert",
-                       (unsigned)db);
+                       "first run: datacake config set db.%u consistent",
+                       (unsigned)db, (unsigned)db);
         return request_error(request, 0, NULL);
     }
     request->own = json_pack("{s:i,s:i}", "db", (int)db, "seconds", (int)seconds);

@@ -47,8 +47,8 @@ void consistent_refuse_sharding(request_t *request, const char *keyspace)
     if (redis_modes_is_consistent(modes, db))
         request_refuse(request, 409, "conflict",
                        "this keyspace belongs to the consistent Redis database %u; choose another name, or shard "
-                       "that database as datacake help convert describes",
-                       db->number);
+                       "that database with: datacake config set db.%u consistent,sharded",
+                       db->number, db->number);
 }
 
 json_t *consistent_list_keyspaces(const request_t *request)

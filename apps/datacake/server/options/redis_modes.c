@@ -1,5 +1,6 @@
 #include "server/options/redis_modes.h"
 
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -89,10 +90,21 @@ const char *redis_modes_name(const redis_modes_t *modes, const cake_redis_db_t *
 
 bool redis_modes_has_strong_prefix(const redis_modes_t *modes, cake_slice_t key)
 {
-    for (size_t i = 0; i < modes->prefix_count; i++) {
-        const size_t len = strlen(modes->prefixes[i]);
-        if (key.len >= len && memcmp(key.data, modes->prefixes[i], len) == 0)
+    return key_has_prefix(key, modes->prefixes, modes->prefix_count);
+}
+
+bool key_has_prefix(cake_slice_t key, const char *const *prefixes, size_t count)
+{
+    for (size_t i = 0; i < count; i++) {
+        const size_t len = strlen(prefixes[i]);
+        if (len == 0 || (key.len >= len && memcmp(key.data, prefixes[i], len) == 0))
             return true;
     }
     return false;
+}
+
+const char *redis_default_keyspace(unsigned db, char out[CAKE_KEYSPACE_NAME_MAX + 1])
+{
+    (void)snprintf(out, CAKE_KEYSPACE_NAME_MAX + 1, "redis-%u", db);
+    return out;
 }

@@ -35,4 +35,10 @@ static inline bool redis_modes_is_consistent(const redis_modes_t *modes, const c
 const char *redis_modes_name(const redis_modes_t *modes, const cake_redis_db_t *db);
 bool redis_modes_has_strong_prefix(const redis_modes_t *modes, cake_slice_t key);
 
+/* Returns whether the key begins with one of the prefixes. */
+bool key_has_prefix(cake_slice_t key, const char *const *prefixes, size_t count);
+
+/* Writes and returns the name of the keyspace that a database has without the option keyspace=. */
+const char *redis_default_keyspace(unsigned db, char out[CAKE_KEYSPACE_NAME_MAX + 1]);
+
 #endif
