@@ -1,5 +1,6 @@
 #include "resp/server/proxy.h"
 
+#include "node/node.h"
 #include "resp/commands/slots.h"
 #include "resp/protocol/reply_reader.h"
 #include "resp/server/server.h"
@@ -258,10 +259,26 @@ void cake__proxies_admit(cake__resp_server_t *server)
     server->has_new_proxies = false;
 }
 
+static cake__resp_server_t *find_conversion_port(cake__resp_server_t *server, const cake__store_shard_t *shard)
+{
+    cake__resp_server_t *port = cake__node_extension_arg(server->store->node, CAKE__PRIVATE_PORT);
+    for (unsigned i = 0; port != NULL && i < CAKE_REDIS_DBS_MAX; i++) {
+        const cake__resp_db_t *db = &port->context.dbs[i];
+        if (db->exists && cake__sharded_find(server->store, db->keys.name) == shard->keyspace)
+            return port;
+    }
+    return server;
+}
+
 /* While a step is running, it owns the watches, the counts and the directories. */
 static void serve(cake__forwarded_t *request, void *arg)
 {
-    cake__resp_server_t *server = arg;
+    cake__shard_batch_t batch;
+    if (!cake__shard_batch_decode(request->body, &batch)) {
+        cake__forwarded_refuse(request, CAKE_EPARSE);
+        return;
+    }
+    cake__resp_server_t *server = batch.is_conversion ? find_conversion_port(arg, request->shard) : arg;
     const bool is_busy = server->merging.shard_dbs.proxies >= PROXIES_MAX;
     proxy_t *proxy = is_busy ? NULL : cake__calloc(server->alloc, 1, sizeof *proxy);
     if (proxy == NULL) {
@@ -270,14 +287,13 @@ static void serve(cake__forwarded_t *request, void *arg)
     }
     proxy->client.server = server;
     proxy->request = request;
+    proxy->batch = batch;
     cake__list_init(&proxy->link);
     proxy->until_ns = cake__deadline_ns(server->store->env, request->timeout_ms);
     server->context.calls++;
     server->merging.shard_dbs.proxies++;
-    if (!cake__shard_batch_decode(request->body, &proxy->batch)) {
-        refuse(proxy, CAKE_EPARSE);
-    } else if (server->merging.shard_dbs.is_outdated || proxy->batch.task == CAKE__TASK_COUNT ||
-               proxy->batch.watches.len > 0) {
+    if (server->merging.shard_dbs.is_outdated || proxy->batch.task == CAKE__TASK_COUNT ||
+        proxy->batch.watches.len > 0) {
         cake__list_push_back(&server->waiting_proxies, &proxy->link);
         server->has_new_proxies = true;
         cake__step_request(&server->merging);
@@ -293,7 +309,8 @@ void cake__proxies_start(cake__resp_server_t *server)
 
 void cake__proxies_stop(cake__resp_server_t *server)
 {
-    cake__forward_handle(server->store, CAKE__FORWARD_REDIS, NULL, NULL);
+    if (!server->is_private)
+        cake__forward_handle(server->store, CAKE__FORWARD_REDIS, NULL, NULL);
     while (!cake__list_is_empty(&server->waiting_proxies))
         refuse(CAKE_CONTAINER_OF(server->waiting_proxies.next, proxy_t, link), CAKE_ENOTJOINED);
 }

@@ -7,6 +7,11 @@
 
 #include "resp/server/client.h"
 
+/* The node knows a private port under this name. The Redis port receives all batches, and passes those of a conversion
+ * to the private port if that port has their keyspace. */
+#define CAKE__PRIVATE_PORT "datacake.redis.private"
+
+/* A private port does not call this function. */
 void cake__proxies_start(struct cake__resp_server *server);
 /* Refuses the batches that have not started. Closing waits for the others. */
 void cake__proxies_stop(struct cake__resp_server *server);

@@ -7,8 +7,7 @@
 #include "resp/session/events.h"
 #include "resp/session/multi.h"
 
-#define NAME         "datacake.redis"
-#define PRIVATE_NAME "datacake.redis.private"
+#define NAME "datacake.redis"
 
 extern const cake__command_t cake__acl_commands[], cake__cluster_commands[], cake__shutdown_commands[];
 extern const cake__command_t cake__auth_commands[], cake__client_commands[], cake__config_commands[],
@@ -109,6 +108,7 @@ static void stop_private(cake_node_t *node, void *arg, cake_event_fn ended, void
     begin_closing(server, ended, ended_arg);
     server->closing_listeners = 1;
     close_clients(server);
+    cake__proxies_stop(server);
     cake__merging_stop(&server->merging);
     on_listener_closed(server);
 }
@@ -252,7 +252,7 @@ typedef struct {
 static const cake_extension_t *extension_of(const cake__resp_server_t *server)
 {
     static const cake_extension_t public_port = {NAME, start, stop};
-    static const cake_extension_t private_port = {PRIVATE_NAME, start_private, stop_private};
+    static const cake_extension_t private_port = {CAKE__PRIVATE_PORT, start_private, stop_private};
     return server->is_private ? &private_port : &public_port;
 }
 
@@ -290,7 +290,7 @@ int cake__redis_open_with(cake_store_t *store, const cake_redis_options_t *given
     if (err == 0)
         *redis = (cake_redis_t *)opening.server;
     else if (opening.is_added)
-        (void)cake_node_remove_extension(store->node, options.is_private ? PRIVATE_NAME : NAME);
+        (void)cake_node_remove_extension(store->node, options.is_private ? CAKE__PRIVATE_PORT : NAME);
     else if (opening.server != NULL)
         free_server(opening.server);
     cake__store_leave(store);

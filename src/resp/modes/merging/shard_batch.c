@@ -25,6 +25,8 @@ void cake__shard_batch_encode(const cake__shard_batch_t *batch, cake__buf_t *out
     cake__put_string(out, batch->watches);
     cake__put_string(out, batch->user);
     cake__put_string(out, batch->commands);
+    if (batch->is_conversion)
+        cake__put_varint(out, true);
 }
 
 bool cake__shard_batch_decode(cake_slice_t bytes, cake__shard_batch_t *out)
@@ -43,6 +45,7 @@ bool cake__shard_batch_decode(cake_slice_t bytes, cake__shard_batch_t *out)
     out->watches = cake__get_string(&reader, SIZE_MAX);
     out->user = cake__get_string(&reader, SIZE_MAX);
     out->commands = cake__get_string(&reader, SIZE_MAX);
+    out->is_conversion = cake__reader_left(&reader) > 0 && cake__get_u8(&reader) == true;
     return reader.err == 0;
 }
 

@@ -28,6 +28,7 @@ typedef struct cake__shard_batch {
     cake_slice_t watches;      /* The transaction runs only if none of these keys (cake__shard_watch_t) has changed. */
     cake_slice_t user;         /* The bytes are those of cake__user_for_leader. They apply to nested commands. */
     cake_slice_t commands;     /* The commands are in RESP. */
+    bool is_conversion;        /* The batch prefers the voter's private port. Only the value true is encoded. */
 } cake__shard_batch_t;
 
 typedef struct cake__shard_result {
