@@ -3,7 +3,7 @@ import pathlib
 import sys
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
-from processes import main, refused, run
+from processes import main, run
 from support.redis_client import Client
 
 
@@ -21,13 +21,13 @@ def test_an_rdb_file_has_the_keys_of_all_shards(cluster):
     assert first("DBSIZE") == 80 and first("TTL", "string7") > 0 and first("LRANGE", "list9", 0, -1) == [b"a", b"9"]
 
 
-def test_convert_rejects_a_sharded_keyspace(cluster):
+def test_convert_accepts_a_sharded_keyspace(cluster):
     node = cluster.add()
     assert node.run("keyspace", "create", "spread", "--shards", "2", "--replicas", "1").status == 0
     node.stop()
     node.flags = ("--redis", "127.0.0.1:0", "--redis-db", "0=consistent,keyspace=spread")
     node.start()
-    refused(node.run("convert", "0", "--from", "data"), 5, "sharded keyspace spread")
+    assert node.run("convert", "0", "--from", "data").status == 0
     assert Client(node)("SET", "key", "value") == b"OK"
 
 

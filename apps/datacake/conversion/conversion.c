@@ -5,6 +5,7 @@
 #include "common/json_fields.h"
 #include "conversion/copier.h"
 #include "conversion/fitness.h"
+#include "conversion/private_port.h"
 #include "conversion/record.h"
 
 #include <datacake/shards.h>
@@ -29,6 +30,7 @@ typedef enum stage {
 #define STRONG_BIT UINT64_C(8)
 
 #define CALL_TIMEOUT_MS 10000u
+#define OPEN_ATTEMPTS   10u /* A node gets this many calls to catch up in its shards. */
 
 typedef struct conversion {
     const conversion_host_t *host;
@@ -38,7 +40,8 @@ typedef struct conversion {
     conversion_result_t *result;
     problem_t *problem;
     bool is_strong;
-    uint64_t attempt; /* The number is 0 until the fence has been read. */
+    bool has_replica_ports; /* Some of the other nodes may have opened their replica ports. */
+    uint64_t attempt;       /* The number is 0 until the fence has been read. */
     port_t consistent_port, other_port;
     key_source_t consistent, other;
 } conversion_t;
@@ -84,14 +87,47 @@ static bool check_node(const conversion_t *conversion, const survey_node_t *node
                        id, db);
 }
 
-static bool send_change(const conversion_t *conversion, const survey_node_t *node, mode_change_t change)
+static int call_node(const conversion_t *conversion, const survey_node_t *node, mode_change_t change)
 {
     const uint8_t body[] = {(uint8_t)change, (uint8_t)conversion->request->db};
     addressee_t to;
-    int err = node->member.is_self ? record_change(conversion->node, change, conversion->request->db)
-                                   : addressee_init(&to, conversion->node->node, node->member.node_id, CALL_TIMEOUT_MS);
-    if (err == 0 && !node->member.is_self)
-        err = cake_channel_call(to.channel, RECORD_PATH, body, sizeof body, &to.options, NULL);
+    const int err = addressee_init(&to, conversion->node->node, node->member.node_id, CALL_TIMEOUT_MS);
+    return err != 0 ? err : cake_channel_call(to.channel, RECORD_PATH, body, sizeof body, &to.options, NULL);
+}
+
+/* The converting node needs no replica port, because its own private port also serves its shards. */
+static bool open_replica_port(const conversion_t *conversion, const survey_node_t *node)
+{
+    int err = node->member.is_self ? 0 : CAKE_EBUSY;
+    for (unsigned i = 0; err == CAKE_EBUSY && i < OPEN_ATTEMPTS && !atomic_load(conversion->host->is_stopping); i++)
+        err = call_node(conversion, node, CHANGE_OPEN_SHARDS);
+    if (err == CAKE_EINVAL)
+        return problem_set(conversion->problem, PROBLEM_FATAL,
+                           "the version of node %u cannot convert a sharded keyspace; finish the upgrade first",
+                           node->member.node_id);
+    return err == 0 || problem_set(conversion->problem, PROBLEM_FATAL,
+                                   "node %u could not catch up in its shards (%s); see datacake doctor",
+                                   node->member.node_id, cake_strerror(err));
+}
+
+/* A port that this function misses is harmless, and the next conversion closes it. */
+static void close_replica_ports(const conversion_t *conversion)
+{
+    survey_t survey;
+    const int err = conversion->host->take_survey(conversion->host->arg, &survey);
+    for (size_t i = 0; err == 0 && i < survey.count; i++) {
+        if (!survey.nodes[i].member.is_self && survey.nodes[i].outcome == SURVEY_RECEIVED)
+            (void)call_node(conversion, &survey.nodes[i], CHANGE_CLOSE_SHARDS);
+    }
+    survey_free(&survey);
+}
+
+static bool send_change(const conversion_t *conversion, const survey_node_t *node, mode_change_t change)
+{
+    if (change == CHANGE_OPEN_SHARDS)
+        return open_replica_port(conversion, node);
+    const int err = node->member.is_self ? record_change(conversion->node, change, conversion->request->db)
+                                         : call_node(conversion, node, change);
     return err == 0 || problem_set(conversion->problem, PROBLEM_FATAL, "node %u could not record the new mode: %s",
                                    node->member.node_id, cake_strerror(err));
 }
@@ -141,9 +177,8 @@ static bool swap_fence(conversion_t *conversion, uint64_t desired)
     const int err = cake_redis_swap_fence(port->redis, port->db, port->fence, desired, &port->fence);
     if (err == CAKE_ECONFLICT)
         return problem_set(conversion->problem, PROBLEM_FATAL,
-                           "database %u is sharded; run datacake config set db.%u consistent, wait until datacake "
-                           "shards lists no shard, and repeat the conversion",
-                           port->db, port->db);
+                           "database %u is sharded, so change its mode with: datacake config set db.%u MODE", port->db,
+                           port->db);
     conversion->result->is_unfinished = err != 0 ? conversion->result->is_unfinished || desired != 0 : port->fence != 0;
     return err == 0 ||
            problem_set(conversion->problem, PROBLEM_FATAL,
@@ -237,8 +272,10 @@ static bool copy(conversion_t *conversion)
     copy_job_t job = {.source = is_import ? &conversion->other : &conversion->consistent,
                       .target = is_import ? &conversion->consistent_port : &conversion->other_port,
                       .is_to_consistent = is_import,
-                      .keeps_existing = current_stage(conversion) == STAGE_MERGING};
+                      .keeps_existing = current_stage(conversion) == STAGE_MERGING,
+                      .progress = &conversion->node->modes->copied_keys};
     const bool is_copied = copy_keys(&job);
+    atomic_store(job.progress, 0);
     conversion->result->copied = job.copied;
     conversion->result->kept = job.kept;
     return is_copied;
@@ -299,11 +336,18 @@ static bool import_keys(conversion_t *conversion)
 
 /* ---- Out of the mode consistent ---------------------------------------------------------------------------------- */
 
-/* The first check runs while clients can still change the type of a key, so the closed database is checked again. */
+/* Clients can still change the type of a key during this check, so the closed database is checked again. */
+static bool precheck_fitness(conversion_t *conversion)
+{
+    conversion->consistent_port.tolerated = "WRONGTYPE";
+    const bool fits = check_fitness(&conversion->consistent, &conversion->other, conversion->node->max_value_bytes);
+    conversion->consistent_port.tolerated = NULL;
+    return fits;
+}
+
 static bool begin_export(conversion_t *conversion)
 {
     const conversion_request_t *request = conversion->request;
-    const uint64_t value_max = conversion->node->max_value_bytes;
     bool has_old_keys = false;
     if (!find_any_key(&conversion->other, &has_old_keys))
         return false;
@@ -311,10 +355,7 @@ static bool begin_export(conversion_t *conversion)
         return problem_set(conversion->problem, PROBLEM_FATAL,
                            "database %u still has old keys in mode %s; first run: datacake convert %u --from %s",
                            request->db, request->mode, request->db, request->mode);
-    conversion->consistent_port.tolerated = "WRONGTYPE";
-    const bool fits = check_fitness(&conversion->consistent, &conversion->other, value_max);
-    conversion->consistent_port.tolerated = NULL;
-    return fits && enter_stage(conversion, STAGE_EXPORTING);
+    return precheck_fitness(conversion) && enter_stage(conversion, STAGE_EXPORTING);
 }
 
 static bool export_keys(conversion_t *conversion)
@@ -343,34 +384,42 @@ static const char *keyspace_of(const conversion_t *conversion)
     return redis_modes_find(conversion->modes, conversion->request->db)->keyspace;
 }
 
-/* The level `all` puts each write on every node before the source is deleted. */
+/* A finished export may be repeated during the rolling restart that follows it, and then leaves the other mode alone. */
+static bool needs_other_keys(const conversion_t *conversion)
+{
+    return conversion->request->is_to_consistent || current_stage(conversion) != STAGE_EXPORTED;
+}
+
+static void describe_sources(conversion_t *conversion, const char *keyspace)
+{
+    cake_registers_t *registers = conversion->node->registers;
+    const key_storage_t other = conversion->is_strong ? STORAGE_REGISTERS : STORAGE_STORE;
+    conversion->consistent =
+        source_in_storage(STORAGE_DATASET, keyspace, conversion->modes, registers, &conversion->consistent_port);
+    conversion->other = source_in_storage(other, keyspace, conversion->modes, registers, &conversion->other_port);
+}
+
+/* A sync leaves out a replica that is down, so the nodes are checked again after their replica ports have synced. */
 static bool open_other_mode(conversion_t *conversion)
 {
     const http_options_t *node = conversion->node;
-    const bool is_strong = conversion->is_strong;
-    cake_redis_db_t db = {.level = is_strong ? CAKE_NONE : CAKE_ALL, .is_strong = is_strong};
-    cake_redis_options_t options = CAKE_REDIS_OPTIONS_INIT;
-    db.keyspace = keyspace_of(conversion);
-    options.is_private = true;
-    options.dbs = &db;
-    options.db_count = 1;
-    options.registers = node->registers;
-    options.strong_prefixes = conversion->modes->prefixes;
-    options.strong_prefix_count = conversion->modes->prefix_count;
-    conversion->other = source_in_storage(is_strong ? STORAGE_REGISTERS : STORAGE_STORE, db.keyspace, conversion->modes,
-                                          node->registers, &conversion->other_port);
-    const int err = cake_redis_open(node->store, &options, &conversion->other_port.redis);
-    return err == 0 || problem_set(conversion->problem, PROBLEM_FATAL, "cannot open the keys of mode %s: %s",
-                                   conversion->request->mode, cake_strerror(err));
+    const int err =
+        private_port_open(node, conversion->request->db, conversion->is_strong, &conversion->other_port.redis);
+    if (err != 0)
+        return problem_set(conversion->problem, PROBLEM_FATAL, "cannot open the keys of mode %s: %s",
+                           conversion->request->mode, cake_strerror(err));
+    conversion->has_replica_ports = needs_other_keys(conversion) && !conversion->is_strong &&
+                                    cake_store_shard_count(node->store, keyspace_of(conversion)) > 0;
+    return !conversion->has_replica_ports ||
+           (visit_nodes(conversion, true, CHANGE_OPEN_SHARDS) && visit_nodes(conversion, true, CHANGE_COUNT));
 }
 
-/* A finished export may be repeated during the rolling restart that follows it. */
 static bool run_stages(conversion_t *conversion)
 {
     const bool is_import = conversion->request->is_to_consistent;
     if (!visit_nodes(conversion, is_import, CHANGE_COUNT) || !take_over(conversion))
         return false;
-    if ((is_import || current_stage(conversion) != STAGE_EXPORTED) && !catch_up(conversion, true))
+    if (needs_other_keys(conversion) && !catch_up(conversion, true))
         return false;
     return open_other_mode(conversion) && (is_import ? import_keys(conversion) : export_keys(conversion));
 }
@@ -391,18 +440,6 @@ static conversion_t new_conversion(const conversion_host_t *host, const conversi
     conversion.consistent_port.redis = host->node->redis;
     conversion.consistent_port.db = request->db;
     return conversion;
-}
-
-static bool check_keyspace(const conversion_t *conversion)
-{
-    const unsigned db = conversion->request->db;
-    if (redis_modes_find(conversion->modes, db) == NULL)
-        return problem_set(conversion->problem, PROBLEM_FATAL, "this node has no database %u", db);
-    return conversion->is_strong || cake_store_shard_count(conversion->node->store, keyspace_of(conversion)) == 0 ||
-           problem_set(conversion->problem, PROBLEM_FATAL,
-                       "database %u uses the sharded keyspace %s, which datacake convert does not support; export "
-                       "the database to an RDB file in its old mode, and import that file in the new mode",
-                       db, keyspace_of(conversion));
 }
 
 bool conversion_catch_up(const conversion_host_t *host, problem_t *problem)
@@ -431,9 +468,21 @@ bool conversion_check(const conversion_host_t *host, const conversion_request_t 
 {
     conversion_result_t result = {0};
     const conversion_t conversion = new_conversion(host, request, &result);
-    const bool may_run = check_keyspace(&conversion) && visit_nodes(&conversion, false, CHANGE_COUNT);
+    const bool may_run = visit_nodes(&conversion, false, CHANGE_COUNT);
     *problem = result.problem;
     return may_run;
+}
+
+bool conversion_check_keys(const conversion_host_t *host, const conversion_request_t *request, const char *keyspace,
+                           problem_t *problem)
+{
+    conversion_result_t result = {0};
+    conversion_t conversion = new_conversion(host, request, &result);
+    describe_sources(&conversion, keyspace);
+    const bool fits = precheck_fitness(&conversion);
+    port_free(&conversion.consistent_port);
+    *problem = result.problem;
+    return fits;
 }
 
 bool conversion_find_unfinished(const conversion_host_t *host, unsigned db, unfinished_conversion_t *out,
@@ -462,8 +511,10 @@ bool conversion_run(const conversion_host_t *host, const conversion_request_t *r
                            "that all nodes run with --redis-db %u=consistent; datacake config set db.%u MODE performs "
                            "all steps",
                            request->db, request->db, request->db);
-    conversion.consistent = (key_source_t){.port = &conversion.consistent_port, .can_scan = true};
-    const bool has_succeeded = check_keyspace(&conversion) && run_stages(&conversion);
+    describe_sources(&conversion, keyspace_of(&conversion));
+    const bool has_succeeded = run_stages(&conversion);
+    if (conversion.has_replica_ports)
+        close_replica_ports(&conversion);
     cake_redis_close(conversion.other_port.redis);
     port_free(&conversion.consistent_port);
     port_free(&conversion.other_port);

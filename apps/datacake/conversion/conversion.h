@@ -1,7 +1,7 @@
 /* conversion.h moves the keys of a database into or out of the mode consistent, on a node of a running cluster.
  *
  * Both directions run while all nodes serve the database as consistent, so no client can change the keys of the other
- * mode. The node reaches those keys through a private Redis port. A fencing token, the *fence* (datacake/redis.h),
+ * mode. The node reaches those keys through a private Redis port (private_port.h). A fencing token, the *fence* (datacake/redis.h),
  * closes the consistent database to clients, and records the stage from which a repeated conversion continues:
  *
  *   into consistent:    none ─▶ CLOSED  ─▶ IMPORTING or MERGING ─▶ IMPORTED ─▶ none
@@ -64,6 +64,11 @@ bool conversion_find_key(const conversion_host_t *host, unsigned db, bool *is_fo
 
 /* Makes the checks of a conversion that do not need the database to be consistent. Returns false after a problem. */
 bool conversion_check(const conversion_host_t *host, const conversion_request_t *request, problem_t *problem);
+
+/* Checks that the keys of an open consistent database fit into `keyspace` in the other mode of the request. Returns
+ * false after a problem. */
+bool conversion_check_keys(const conversion_host_t *host, const conversion_request_t *request, const char *keyspace,
+                           problem_t *problem);
 
 typedef struct unfinished_conversion {
     const char *mode;     /* This is the other mode, data or strong. It is NULL if no conversion is unfinished. */

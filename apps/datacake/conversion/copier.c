@@ -185,6 +185,7 @@ static bool verify_page(copy_job_t *job, const stored_key_t *keys, size_t count)
             matches = report_difference(job, &keys[i]);
     }
     free(copies);
+    atomic_store(job->progress, job->copied);
     return matches;
 }
 

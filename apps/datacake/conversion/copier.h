@@ -8,8 +8,9 @@ typedef struct copy_job {
     const key_source_t *source;
     port_t *target;
     bool is_to_consistent;
-    bool keeps_existing; /* A key that the target already has is not copied. The target must be consistent. */
-    uint64_t copied;     /* copy_keys counts the keys in these two members. */
+    bool keeps_existing;        /* A key that the target already has is not copied. The target must be consistent. */
+    _Atomic uint64_t *progress; /* This variable follows `copied`, for other threads. */
+    uint64_t copied;            /* copy_keys counts the keys in these two members. */
     uint64_t kept;
 } copy_job_t;
 

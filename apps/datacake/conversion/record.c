@@ -1,5 +1,6 @@
 #include "conversion/record.h"
 
+#include "conversion/private_port.h"
 #include "datadir/for_server.h"
 
 #include <errno.h>
@@ -195,6 +196,12 @@ int record_change(const http_options_t *node, mode_change_t change, unsigned db)
         atomic_fetch_add(&node->modes->deletions, 1);
         return 0;
     }
+    if (change == CHANGE_OPEN_SHARDS)
+        return replica_port_open(node, db);
+    if (change == CHANGE_CLOSE_SHARDS || change == CHANGE_TO_STORE) /* The Redis port serves the keyspace next. */
+        replica_port_close(node);
+    if (change == CHANGE_CLOSE_SHARDS)
+        return 0;
     const uint32_t bit = 1u << db & node->redis_modes->consistent_dbs;
     const bool is_consistent = change == CHANGE_FROM_STORE || change == CHANGE_FROM_REGISTERS;
     int err = update_file(node->data_dir, CAKE__DATADIR_STRONG, change == CHANGE_TO_REGISTERS ? bit : 0,

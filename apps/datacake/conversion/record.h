@@ -25,6 +25,8 @@ typedef enum mode_change {
     CHANGE_TO_STORE,
     CHANGE_TO_REGISTERS,
     CHANGE_DELETING_SOURCE, /* The copy is verified, and the conversion is about to delete the original keys. */
+    CHANGE_OPEN_SHARDS,     /* The node opens its replica port (private_port.h). Version 0.4.0 rejects this change. */
+    CHANGE_CLOSE_SHARDS,    /* The node closes that port. */
     CHANGE_COUNT
 } mode_change_t;
 
@@ -39,6 +41,10 @@ typedef struct mode_record {
     /* Bit N is set while the settings store data, or strong, as the old mode of database N. */
     _Atomic uint32_t stored_data, stored_strong;
     atomic_bool checks_prefixes;
+    cake_redis_t *_Atomic replica_port; /* The pointer is NULL unless private_port.h has opened that port. */
+    /* The change of a mode that runs on this node reports its progress in these members. Otherwise they are 0. */
+    _Atomic uint64_t copied_keys;
+    _Atomic uint32_t returning_buckets;
 } mode_record_t;
 
 /* Looks for strong keys before the registers open their backend. Returns 0 or an error of the backend. */

@@ -166,6 +166,7 @@ const route_t http_routes[] = {
      .relay_timeout_ms = RELAY_JOB_MS,
      .finish = load_copy,
      .end = load_end},
+    {.path = "/cluster/convert", .method = METHOD_GET, .access = CAKE_ACCESS_STATUS, .finish = convert_get},
     {.path = "/cluster/convert",
      .method = METHOD_POST,
      .queries = convert_queries,

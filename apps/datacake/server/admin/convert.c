@@ -1,5 +1,6 @@
 #include "server/admin/convert.h"
 
+#include "conversion/record.h"
 #include "server/admin/diagnosis.h"
 #include "server/admin/mode_change.h"
 
@@ -79,6 +80,15 @@ httpd_next_t convert_finish(request_t *request)
     if (!job_start(request, run_conversion))
         atomic_store(is_converting, false);
     return HTTPD_GO_ON;
+}
+
+httpd_next_t convert_get(request_t *request)
+{
+    const mode_record_t *record = request->http->options.modes;
+    return request_json(request, 200,
+                        json_pack("{s:I,s:I}", "copied", (json_int_t)atomic_load(&record->copied_keys),
+                                  "returning_buckets", (json_int_t)atomic_load(&record->returning_buckets)),
+                        0);
 }
 
 void convert_end(request_t *request)

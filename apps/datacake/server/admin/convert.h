@@ -7,4 +7,7 @@
 httpd_next_t convert_finish(request_t *request);
 void convert_end(request_t *request);
 
+/* Serves GET /cluster/convert, which reports the progress of the conversion that runs on this node. */
+httpd_next_t convert_get(request_t *request);
+
 #endif

@@ -1,15 +1,19 @@
 #include "server/admin/mode_change.h"
 
+#include "common/json_fields.h"
 #include "conversion/prefixes.h"
 #include "conversion/reader.h"
 #include "conversion/record.h"
+#include "conversion/unsharding.h"
 #include "server/admin/collect.h"
 #include "server/admin/diagnosis.h"
 #include "server/admin/settings_change.h"
 
 #include <stdio.h>
 
-#define VOTERS_MS       30000u /* A change waits this long for the voters of a new group. */
+#define VOTERS_MS       30000u  /* A change waits this long for the voters of a new group. */
+#define CONVERSION_MS   600000u /* A change waits this long for the end of another conversion. */
+#define SURVEY_PAUSE_NS 250000000
 #define PAUSE_NS        50000000
 #define KEYSPACE_OPTION ",keyspace="
 
@@ -270,28 +274,53 @@ static int leave_dataset(db_change_t *change, const db_mode_t *target)
     return err != 0 ? err : convert(change, request_for(change, false, target->storage));
 }
 
+/* The return to the home group takes long, so this function predicts the failures of the conversion that follows. */
+static int check_sharded(db_change_t *change, const db_mode_t *target)
+{
+    const conversion_host_t host = host_of(change->http);
+    const conversion_request_t request = request_for(change, false, target->storage);
+    problem_t problem;
+    const int err = take_lock(change);
+    if (err != 0 || (conversion_check(&host, &request, &problem) && unsharding_check(&host, change->db, &problem) &&
+                     conversion_check_keys(&host, &request, target->keyspace, &problem)))
+        return err;
+    return refuse(change, problem.message);
+}
+
+/* Turns sharding off, and waits until the keys are in the home group. The layout follows the setting with a delay in
+ * both directions, so either of them can show that the database is sharded. */
+static int unshard(db_change_t *change, const db_mode_t *current, const db_mode_t *target)
+{
+    const conversion_host_t host = host_of(change->http);
+    text_t text = TEXT_INIT(0);
+    const char *value = read_effective(change->http, change->setting, json_string_value(change->stored), &text);
+    const bool has_option = value != NULL && strstr(value, ",sharded") != NULL;
+    int err = value == NULL ? CAKE_ENOMEM : 0;
+    problem_t problem;
+    bool is_sharded = false;
+    text_free(&text);
+    if (err == 0 && !unsharding_is_needed(&host, change->db, &is_sharded, &problem))
+        err = refuse(change, problem.message);
+    if (err == 0 && is_sharded)
+        err = check_sharded(change, target);
+    if (err == 0 && has_option)
+        err = store_consistent(change, current->keyspace, STORAGE_NONE);
+    return err != 0 || unsharding_await(&host, change->db, &problem) ? err : refuse(change, problem.message);
+}
+
 static int move_keys(db_change_t *change, const db_mode_t *current, const db_mode_t *target)
 {
-    int err = current->storage == STORAGE_DATASET ? 0 : enter_dataset(change, current, target);
+    int err = 0;
+    if (current->storage != STORAGE_DATASET)
+        err = enter_dataset(change, current, target);
+    else if (target->storage != STORAGE_DATASET)
+        err = unshard(change, current, target);
     if (err == 0)
         err = complete_dataset(change, target, current->storage == STORAGE_DATASET);
     return err != 0 || target->storage == STORAGE_DATASET ? err : leave_dataset(change, target);
 }
 
 /* ---- Changes ----------------------------------------------------------------------------------------------------- */
-
-static int check_unsharded(db_change_t *change)
-{
-    text_t text = TEXT_INIT(0);
-    const char *value = read_effective(change->http, change->setting, json_string_value(change->stored), &text);
-    const int err = value == NULL ? CAKE_ENOMEM : strstr(value, ",sharded") != NULL ? CAKE_ECONFLICT : 0;
-    if (err == CAKE_ECONFLICT)
-        (void)snprintf(change->why, ARGS_MESSAGE_MAX,
-                       "database %u is sharded; first run: datacake config set db.%u consistent", change->db,
-                       change->db);
-    text_free(&text);
-    return err;
-}
 
 /* A keyspace with a name of its own stays visible to the other interfaces when its database is removed. */
 static int check_empty(db_change_t *change, const db_mode_t *current, const db_mode_t *target)
@@ -323,9 +352,8 @@ static int change_to(db_change_t *change, const char *value)
     db_mode_t target = read_mode(change->db, effective == NULL ? "" : effective);
     text_free(&text);
     const bool leaves = current.storage == STORAGE_DATASET && target.storage != STORAGE_DATASET;
-    int err = effective == NULL ? CAKE_ENOMEM : leaves ? check_unsharded(change) : 0;
-    if (err == 0)
-        err = store_value(change, value, (mode_step_t){.is_preview = true, .keeps_groups = leaves});
+    int err = effective == NULL ? CAKE_ENOMEM
+                                : store_value(change, value, (mode_step_t){.is_preview = true, .keeps_groups = leaves});
     if (err == 0)
         err = check_empty(change, &current, &target);
     if (leaves && target.storage == STORAGE_NONE) /* The conversion of no keys deletes the records of the mode. */
@@ -361,7 +389,21 @@ static void add_consequence(char why[ARGS_MESSAGE_MAX], int err, const char *con
     (void)snprintf(why + len, ARGS_MESSAGE_MAX - len, "%s; %s", len == 0 ? cake_strerror(err) : "", consequence);
 }
 
-/* Waits for the end of this node's conversion. The waiting requests leave half of the jobs to the other settings. */
+/* Sets *node_id to a node that reports a conversion, or to 0. A conversion itself checks the nodes that are down. */
+static int find_converting_node(http_t *http, unsigned *node_id)
+{
+    survey_t survey;
+    const int err = survey_take(http, &survey);
+    *node_id = 0;
+    for (size_t i = 0; err == 0 && i < survey.count; i++) {
+        if (is_so(survey_section(&survey.nodes[i], "modes"), "is_converting"))
+            *node_id = survey.nodes[i].member.node_id;
+    }
+    survey_free(&survey);
+    return err;
+}
+
+/* Waits until no node runs a conversion. The waiting requests leave half of the jobs to the other settings. */
 static int await_conversions(http_t *http, const cluster_setting_t *setting, char why[ARGS_MESSAGE_MAX])
 {
     if (http->options.redis == NULL) {
@@ -369,16 +411,19 @@ static int await_conversions(http_t *http, const cluster_setting_t *setting, cha
         return CAKE_ECONFLICT;
     }
     const bool may_wait = atomic_load(&http->settings_jobs) <= HTTP_SETTINGS_JOBS_MAX / 2;
-    while (atomic_load(&http->options.diagnosis->is_converting)) {
-        if (atomic_load(&http->is_stopping))
-            return CAKE_ECLOSED;
-        if (!may_wait) {
-            (void)snprintf(why, ARGS_MESSAGE_MAX, "this node is running a conversion; wait until it has ended");
+    const uint64_t deadline_ms = monotonic_ms() + (may_wait ? CONVERSION_MS : 0);
+    for (unsigned node_id; !atomic_load(&http->is_stopping);) {
+        const int err = find_converting_node(http, &node_id);
+        if (err != 0 || node_id == 0)
+            return err;
+        if (monotonic_ms() >= deadline_ms) {
+            (void)snprintf(why, ARGS_MESSAGE_MAX,
+                           "node %u is still running a conversion; repeat the command to keep waiting", node_id);
             return CAKE_EBUSY;
         }
-        nanosleep(&(struct timespec){.tv_nsec = PAUSE_NS}, NULL);
+        nanosleep(&(struct timespec){.tv_nsec = SURVEY_PAUSE_NS}, NULL);
     }
-    return 0;
+    return CAKE_ECLOSED;
 }
 
 static db_change_t begin_change(http_t *http, const cluster_setting_t *setting, char why[ARGS_MESSAGE_MAX])

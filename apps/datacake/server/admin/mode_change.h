@@ -6,6 +6,8 @@
  *
  *      store "consistent" ─▶ convert from the old mode ─▶ convert to the new mode ─▶ store the new mode
  *
+ * A sharded database first returns to the home group (conversion/unsharding.h).
+ *
  * The first step also stores the old mode (conversion/record.h), so that no node serves the database before its keys
  * have arrived. A repeated change finds its next step in that value and in the fence. A change to the old mode cancels
  * an unfinished change. After a failed conversion, the node attempts that cancellation itself. */
@@ -17,7 +19,7 @@
 
 /* The caller of these functions must be inside http_enter. */
 
-/* Works like settings_change for the setting of a database, after any conversion of this node has ended. Sets
+/* Works like settings_change for the setting of a database, after the conversions of all nodes have ended. Sets
  * *moved_keys to -1 unless the change has run whole conversions. */
 int mode_change_run(http_t *http, const cluster_setting_t *setting, const char *value, int64_t *moved_keys,
                     char why[ARGS_MESSAGE_MAX]);

@@ -3,6 +3,7 @@
 
 #include "common/clock.h"
 #include "common/json_fields.h"
+#include "conversion/private_port.h"
 #include "conversion/record.h"
 #include "diagnosis/findings.h"
 #include "server/admin/diagnosis.h"
@@ -319,6 +320,8 @@ int report_service_start(http_t *http)
 
 void report_service_stop(http_t *http)
 {
-    if (http != NULL)
-        (void)cake_node_remove_service(http->options.node, SERVICE_NAME); /* The start may have failed to add it. */
+    if (http == NULL)
+        return;
+    (void)cake_node_remove_service(http->options.node, SERVICE_NAME); /* The start may have failed to add it. */
+    replica_port_close(&http->options);
 }
