@@ -1,6 +1,7 @@
 """Tests how `datacake config set db.N` changes the mode of a database, with its keys and without a restart."""
 import concurrent.futures
 import contextlib
+import http.server
 import json
 import pathlib
 import sys
@@ -8,7 +9,7 @@ import threading
 
 sys.path += [str(pathlib.Path(__file__).resolve().parents[1] / name) for name in ("", "redis")]
 from convert_test import fill, read_all
-from processes import Cluster, main, refused, wait_for
+from processes import PATIENCE_S, Cluster, main, refused, run, wait_for
 from settings_test import change, checks_of, load
 from support.cluster import wait_for_all
 from support.diagnosis import REDIS, wait_finding
@@ -41,13 +42,15 @@ def modes_of(nodes, db=0):
 
 @contextlib.contextmanager
 def staying_ready(nodes):
+    """The new group of the consistent databases has three seconds to reach all nodes, which a stalled machine misses."""
+    lost_leader = b"have no leader that the node can reach", b"does not receive the notifications", b"still contacting"
     is_over = threading.Event()
 
     def watch():
         while not is_over.wait(0.02):
-            for node in nodes:  # A busy machine can cause other reasons.
-                body = node.ask("GET", "/readyz").body
-                assert b"has another mode" not in body and b"is copying group" not in body, body
+            for node in nodes:
+                response = node.ask("GET", "/readyz")
+                assert response.status == 200 or any(text in response.body for text in lost_leader), response.body
 
     with concurrent.futures.ThreadPoolExecutor() as pool:
         future = pool.submit(watch)
@@ -186,15 +189,95 @@ def test_a_stored_mode_overrides_the_record_of_a_node_that_has_missed_it(cluster
 
 
 def test_a_database_enters_and_leaves_a_sharded_keyspace(cluster: Cluster) -> None:
-    first, second = start(cluster, 2, "--storage", "memory", "--max-memory-mib", "64")
+    first, second = nodes = start(cluster, 2, "--storage", "memory", "--max-memory-mib", "64")
     assert first.run("keyspace", "create", "spread", "--shards", "8", "--replicas", "1").status == 0
-    for count, mode in enumerate(("data", "cache", "cache,level=all", "data"), 1):
-        change(first, "set", "db.1", f"{mode},keyspace=spread")
+    modes = "data", "cache", "cache,level=all", "consistent", "data", "strong", "cache"
+    for count, mode in enumerate(modes, 1):
+        change(nodes[count % 2], "set", "db.1", f"{mode},keyspace=spread")
         assert [connect(node, 1)("INCR", f"key{n}") for n in range(8) for node in (first, second)] == [
             2 * count - 1, 2 * count] * 8
         if count == 2:
-            refused(first.run("config", "set", "db.1", "consistent,keyspace=spread"), 5, "sharded keyspace spread")
             change(second, "unset", "db.1")
+
+
+def test_all_types_leave_and_enter_a_sharded_keyspace(cluster: Cluster) -> None:
+    first, second, third = start(cluster, 3, "--redis-db", "0=data,level=all", "--redis-strong", "lock:")
+    assert first.run("keyspace", "create", "redis-0", "--shards", "8", "--replicas", "2").status == 0
+    fill(client := Client(first))
+    expected = read_all(client)
+    assert f"Keys moved to the new mode: {len(expected)}." in change(second, "set", "db.0", "consistent")
+    assert read_all(Client(third)) == expected
+    assert Client(first)("DEL", "doomed") == 1
+    del expected[b"doomed"]
+    change(third, "set", "db.0", "data")
+    assert read_all(Client(second)) == expected
+
+
+def test_one_command_enters_or_leaves_a_sharded_database(cluster: Cluster) -> None:
+    first, second = nodes = start(cluster, 2, "--storage", "memory")
+    values = {f"key:{n}".encode(): b"x" * 50000 for n in range(40)}
+    assert all(Client(first)("SET", *pair) == b"OK" for pair in values.items())
+    change(first, "set", "db.0", "consistent,sharded")
+
+    def expect_refusal(*texts):
+        writes = (first.dir / "log").read_text().count("the cluster has stored db.0")
+        refused(first.run("config", "set", "db.0", "data"), 5, *texts, "nothing was changed")
+        assert (first.dir / "log").read_text().count("the cluster has stored db.0") == writes
+
+    assert Client(first)("XADD", "stream", "1-1", "f", "v") == b"1-1"
+    expect_refusal('"stream" is a stream')
+    assert Client(first)("DEL", "stream") == 1
+    change(first, "set", "maxmemory", "1mb")
+    expect_refusal("maxmemory is 1048576")
+    change(first, "set", "maxmemory", "16mb")
+    assert first.run("shards", "--pause").status == 0
+    wait_for("the pause", lambda: first.ask("GET", "/cluster/shards").json()["paused"])
+    expect_refusal("shards --resume")
+    assert first.run("shards", "--resume").status == 0
+    wait_for("the end of the pause", lambda: not any(node.ask("GET", "/cluster/shards").json()["paused"] for node in nodes))
+
+    with concurrent.futures.ThreadPoolExecutor() as pool:  # The repetition on another node waits for the first command.
+        running = pool.submit(change, first, "set", "db.0", "data")
+        wait_for("the moves", lambda: running.done() or first.ask("GET", "/cluster/convert").json()["returning_buckets"])
+        assert "Keys moved" not in change(second, "set", "db.0", "data")
+        assert "Keys moved to the new mode: 40." in running.result()
+    assert modes_of(nodes) == {"data"} and Client(second)("MGET", *values) == list(values.values())
+
+
+class SlowNode(http.server.BaseHTTPRequestHandler):
+    """Finishes a change after its progress has been read, and lacks the path of all settings like version 0.4.0."""
+
+    def respond(self, status, body):
+        self.send_response(status)
+        self.end_headers()
+        self.wfile.write(json.dumps(body).encode())
+
+    def do_GET(self):
+        if self.path != "/cluster/convert":
+            return self.respond(404, {"error": {"code": "not_found", "message": f"no such path: {self.path}"}})
+        self.server.has_reported.set()
+        return self.respond(200, {"copied": 512, "returning_buckets": 0})
+
+    def do_PUT(self):
+        self.rfile.read(int(self.headers["Content-Length"]))
+        if not self.path.endswith("db.0"):
+            return self.do_GET()
+        self.server.has_reported.wait(PATIENCE_S)
+        return self.respond(200, {"settings": []})
+
+    def log_message(self, *_):
+        pass
+
+
+def test_the_command_prints_progress_and_recognizes_an_old_node(_: Cluster) -> None:
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), SlowNode) as server:
+        server.has_reported = threading.Event()
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        address = f"--http=127.0.0.1:{server.server_port}"
+        assert "Keys copied: 512." in run("config", "set", "db.0", "data", "--no-wait", address).err
+        for words in (), ("set", "maxmemory", "1gb"):
+            refused(run("config", *words, address), 5, "before 0.5.0", "upgrade")
+        server.shutdown()
 
 
 if __name__ == "__main__":

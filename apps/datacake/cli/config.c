@@ -3,11 +3,16 @@
 #include "common/clock.h"
 #include "input/users_file.h"
 
+#include <pthread.h>
+#include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <unistd.h>
 
 #define DEFAULT_TIMEOUT_MS 600000u
+#define CONVERSION_MS      86400000u /* The command waits this long for a change that reads all keys. */
+#define PROGRESS_MS        1000u
+#define PROGRESS_PAUSE_NS  10000000
 #define POLL_NS            200000000
 
 static const json_t *find_setting(const json_t *response, const char *name)
@@ -23,6 +28,36 @@ static const json_t *find_setting(const json_t *response, const char *name)
 static bool is_database(const char *name)
 {
     return strncmp(name, "db.", 3) == 0;
+}
+
+/* Works like ask_with, but waits up to timeout_ms, and recognizes a node that has no cluster settings. */
+static int ask_settings(const args_t *args, const char *method, const char *path, const text_t *body,
+                        uint64_t timeout_ms, json_t **root)
+{
+    client_t *client = NULL;
+    response_t response;
+    *root = NULL;
+    int status = client_from_args(args, &client);
+    if (status != 0)
+        return status;
+    client_set_timeout(client, timeout_ms);
+    const void *data = body == NULL ? NULL : body->len == 0 ? "" : body->data;
+    const int err = client_request(client, method, path, data, body == NULL ? 0 : body->len, NULL, NULL, &response);
+    if (err == 0 && response.status == 404 && response.body.len > 0 &&
+        strstr(response.body.data, "no such path") != NULL)
+        status = fail(args, EXIT_OTHER,
+                      "the node at %s runs a version before 0.5.0, which has no cluster settings; upgrade all nodes "
+                      "first",
+                      client_url(client));
+    else if (err != 0 || response.status != 200)
+        status = client_fail(args, client, err, &response);
+    else if ((*root = json_loadb(response.body.data, response.body.len, 0, NULL)) == NULL)
+        status = fail(args, EXIT_OTHER, "the node's response is not valid JSON");
+    else if (args_has(args, "json"))
+        client_print(NULL, response.body.data, response.body.len);
+    response_free(&response);
+    client_close(client);
+    return status;
 }
 
 /* ---- Showing ----------------------------------------------------------------------------------------------------- */
@@ -54,7 +89,7 @@ static void print_settings(const json_t *response)
 static int run_show(const args_t *args, const char *name)
 {
     json_t *response;
-    int status = ask(args, "GET", "/cluster/settings", &response);
+    int status = ask_settings(args, "GET", "/cluster/settings", NULL, CLIENT_TIMEOUT_MS, &response);
     const json_t *setting = name == NULL ? NULL : find_setting(response, name);
     if (status == 0 && name != NULL && setting == NULL)
         status =
@@ -117,6 +152,58 @@ static int await_shards(const args_t *args, long long db, bool is_sharded, uint6
     }
 }
 
+/* ---- The progress of a conversion -------------------------------------------------------------------------------- */
+
+typedef struct progress_printer {
+    client_t *client;
+    atomic_bool is_over;
+} progress_printer_t;
+
+/* A failure is ignored, because the request for the change reports the same problem. */
+static void print_progress(client_t *client)
+{
+    response_t response;
+    const int err = client_request(client, "GET", "/cluster/convert", NULL, 0, NULL, NULL, &response);
+    json_t *progress = err != 0 ? NULL : json_loadb(response.body.data, response.body.len, 0, NULL);
+    if (number_of(progress, "returning_buckets") > 0)
+        fprintf(stderr, "Buckets left to move: %lld.\n", number_of(progress, "returning_buckets"));
+    else if (number_of(progress, "copied") > 0)
+        fprintf(stderr, "Keys copied: %lld.\n", number_of(progress, "copied"));
+    json_decref(progress);
+    response_free(&response);
+}
+
+static void *run_printer(void *arg)
+{
+    progress_printer_t *printer = arg;
+    for (uint64_t printed_ms = monotonic_ms(); !atomic_load(&printer->is_over);) {
+        nanosleep(&(struct timespec){.tv_nsec = PROGRESS_PAUSE_NS}, NULL);
+        if (monotonic_ms() - printed_ms >= PROGRESS_MS) {
+            print_progress(printer->client);
+            printed_ms = monotonic_ms();
+        }
+    }
+    return NULL;
+}
+
+/* The node reads all keys of a database before it responds to a change of the mode or of the strong prefixes. */
+static int ask_with_progress(const args_t *args, const char *method, const char *path, const text_t *body,
+                             json_t **root)
+{
+    progress_printer_t printer = {0};
+    pthread_t thread;
+    int status = client_from_args(args, &printer.client);
+    if (status != 0)
+        return status;
+    const bool has_thread = pthread_create(&thread, NULL, run_printer, &printer) == 0;
+    status = ask_settings(args, method, path, body, CONVERSION_MS, root);
+    atomic_store(&printer.is_over, true);
+    if (has_thread)
+        pthread_join(thread, NULL);
+    client_close(printer.client);
+    return status;
+}
+
 /* ---- Changing ---------------------------------------------------------------------------------------------------- */
 
 static void print_result(const char *name, const json_t *response)
@@ -134,14 +221,9 @@ static void print_result(const char *name, const json_t *response)
     (void)fflush(stdout);
 }
 
-/* The node reads all keys of a database before it responds to a change of the mode or of the strong prefixes. */
-static int run_change(const args_t *given, const char *name, const char *value)
+static int run_change(const args_t *args, const char *name, const char *value)
 {
-    command_t command = *given->command;
-    args_t copy = *given;
-    const args_t *args = &copy;
-    command.is_patient = is_database(name) || strcmp(name, "redis-strong") == 0;
-    copy.command = &command;
+    const char *method = value != NULL ? "PUT" : "DELETE";
     text_t path = TEXT_INIT(0), body = TEXT_INIT(0);
     uint64_t timeout_ms = DEFAULT_TIMEOUT_MS;
     json_t *response = NULL;
@@ -150,8 +232,11 @@ static int run_change(const args_t *given, const char *name, const char *value)
     text_add(&body, value != NULL ? value : "");
     int status = path.failed || body.failed ? fail(args, EXIT_OTHER, "out of memory")
                                             : args_time(args, "timeout", 1, UINT32_MAX, &timeout_ms);
-    if (status == 0)
-        status = ask_with(args, value != NULL ? "PUT" : "DELETE", path.data, value != NULL ? &body : NULL, &response);
+    const text_t *sent = value != NULL ? &body : NULL;
+    if (status == 0 && (is_database(name) || strcmp(name, "redis-strong") == 0))
+        status = ask_with_progress(args, method, path.data, sent, &response);
+    else if (status == 0)
+        status = ask_settings(args, method, path.data, sent, CLIENT_TIMEOUT_MS, &response);
     if (status == 0 && !args_has(args, "json"))
         print_result(name, response);
     const json_t *setting = find_setting(response, name);
