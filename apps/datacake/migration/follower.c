@@ -2,6 +2,7 @@
 
 #include "common/clock.h"
 #include "redis_client/keys.h"
+#include "migration/inventory.h"
 #include "migration/loader.h"
 
 #include <stdio.h>
@@ -64,11 +65,11 @@ bool follower_use_db(follower_t *follower, uint64_t db)
     target_t *target = follower->target;
     if (!loader_check_db(target, db))
         return false;
-    if (target_mode(target, db) == DB_STRONG)
+    if (target_mode(target, db) == DB_STRONG && target->hides_strong_keys)
         return problem_set(target->problem, PROBLEM_FATAL,
-                           "database %u has the mode strong, whose keys cannot be listed or verified; start the nodes "
-                           "with --redis-db %u=consistent" CONVERT_ADVICE,
-                           (unsigned)db, (unsigned)db);
+                           "database %u has the mode strong, but the node does not list its keys; use a node of "
+                           "version 0.5.0 or later, and a user with the right admin",
+                           (unsigned)db);
     if ((follower->allowed_dbs >> db & 1) == 0)
         return problem_set(target->problem, PROBLEM_FATAL,
                            "the source uses database %u, which is not empty in Datacake; %s", (unsigned)db,
@@ -247,7 +248,7 @@ static bool forward_command(follower_t *follower, unsigned db, const redisReply 
 bool follower_flush_dbs(follower_t *follower)
 {
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
-        if ((follower->used_dbs >> db & 1) != 0 && !target_flush(follower->target, db))
+        if ((follower->used_dbs >> db & 1) != 0 && !inventory_flush(follower->target, db))
             return false;
     return true;
 }
@@ -257,18 +258,17 @@ static bool scan_slots(follower_t *follower, const source_t *source, unsigned db
 {
     target_t *target = follower->target;
     key_page_t page = {0};
-    uint64_t cursor = 0;
+    inventory_position_t position = {0};
     bool is_ok = true;
     do {
-        is_ok = follower->poll(follower->arg) && target_select(target, db) &&
-                keys_scan(&target->link, &cursor, WORD("*"), &page);
+        is_ok = follower->poll(follower->arg) && inventory_next(target, db, &position, &page);
         for (size_t i = 0; i < page.count && is_ok; i++) {
             if (sources_owner(follower->sources, page.keys[i].name) != source)
                 continue;
             ++*count;
             is_ok = !deletes || loader_delete(target, db, page.keys[i].name);
         }
-    } while (is_ok && cursor != 0);
+    } while (is_ok && !position.is_at_end);
     page_free(&page);
     return is_ok;
 }
@@ -277,7 +277,7 @@ bool follower_count_keys(follower_t *follower, const source_t *source, uint64_t 
 {
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
         if ((follower->used_dbs >> db & 1) != 0 &&
-            !(follower->sources->count == 1 ? target_count_keys(follower->target, db, count)
+            !(follower->sources->count == 1 ? inventory_count(follower->target, db, count)
                                             : scan_slots(follower, source, db, false, count)))
             return false;
     return true;
@@ -286,7 +286,7 @@ bool follower_count_keys(follower_t *follower, const source_t *source, uint64_t 
 static bool flush_db(follower_t *follower, const source_t *source, unsigned db)
 {
     if (follower->sources->count == 1)
-        return target_flush(follower->target, db);
+        return inventory_flush(follower->target, db);
     return scan_slots(follower, source, db, true, &(uint64_t){0});
 }
 

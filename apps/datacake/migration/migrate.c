@@ -196,7 +196,7 @@ static bool choose_databases(migration_t *migration)
         bool is_in_source = false;
         for (size_t i = 0; i < migration->sources.count; i++)
             is_in_source |= *info_field(migration->sources.all[i].link.reply, text) != 0;
-        if (target_can_list(follower->target, db) && !target_count_keys(follower->target, db, &keys))
+        if (!inventory_count(follower->target, db, &keys))
             return false;
         if (keys == 0 || (is_in_source && args_has(migration->args, "replace")))
             follower->allowed_dbs |= 1u << db;
@@ -209,6 +209,9 @@ static bool choose_databases(migration_t *migration)
         warn(migration, text);
         migration->shares_clock |= target_mode(follower->target, db) == DB_CONSISTENT;
     }
+    if (follower->target->hides_strong_keys && follower->target->has_strong_prefixes)
+        warn(migration, "the node does not list the keys with a strong prefix, so --replace and FLUSHDB leave them in "
+                        "place; use a node of version 0.5.0 or later, and a user with the right admin");
     return true;
 }
 

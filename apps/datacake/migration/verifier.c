@@ -388,6 +388,7 @@ static void pass_begin_db(verifier_t *verifier, unsigned db)
     verifier->db = db;
     verifier->source = 0;
     verifier->cursor = 0;
+    verifier->position = (inventory_position_t){0};
     page_free(&verifier->page);
 }
 
@@ -435,12 +436,11 @@ static bool pass_continue_in_source(verifier_t *verifier)
 static bool pass_continue_in_target(verifier_t *verifier)
 {
     target_t *target = verifier->follower->target;
-    if (!target_select(target, verifier->db) ||
-        !keys_scan(&target->link, &verifier->cursor, WORD("*"), &verifier->page) ||
+    if (!inventory_next(target, verifier->db, &verifier->position, &verifier->page) ||
         !page_reconcile(verifier, verifier->db, &verifier->page, page_keep_unknown))
         return false;
     verifier->searched += verifier->page.count;
-    if (verifier->cursor == 0)
+    if (verifier->position.is_at_end)
         pass_begin_db(verifier, verifier->db + 1);
     return true;
 }

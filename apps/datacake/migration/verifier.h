@@ -10,6 +10,7 @@
 #define DATACAKE_APP_VERIFIER_H
 
 #include "migration/follower.h"
+#include "migration/inventory.h"
 #include "redis_client/keys.h"
 
 typedef enum pass_stage { PASS_DONE, PASS_SOURCE_KEYS, PASS_TARGET_KEYS } pass_stage_t;
@@ -20,7 +21,8 @@ typedef struct verifier {
 
     pass_stage_t stage;
     unsigned db;
-    size_t source; /* The stage PASS_SOURCE_KEYS scans the source with this index. */
+    size_t source;                 /* The stage PASS_SOURCE_KEYS scans the source with this index. */
+    inventory_position_t position; /* The pass has reached this position in the target. */
     uint64_t cursor;
     key_page_t page;
 

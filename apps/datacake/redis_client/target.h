@@ -66,9 +66,10 @@ typedef struct target {
     db_mode_t modes[CAKE_REDIS_DBS_MAX];
     bool has_sharded_keyspace[CAKE_REDIS_DBS_MAX];
     bool has_strong_prefixes;
-    uint64_t value_max;    /* A string or the value of a field may have this many bytes. */
-    uint64_t evicted_keys; /* The node had evicted this many keys at the last check. */
-    unsigned db;           /* The commands that are queued next run in this database. */
+    bool hides_strong_keys; /* The node has refused to list the strong keys. */
+    uint64_t value_max;     /* A string or the value of a field may have this many bytes. */
+    uint64_t evicted_keys;  /* The node had evicted this many keys at the last check. */
+    unsigned db;            /* The commands that are queued next run in this database. */
     command_batch_t batches[TARGET_BATCHES];
     size_t filling; /* This is the index of the batch that has not been sent. */
 

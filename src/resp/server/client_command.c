@@ -2,6 +2,7 @@
 #include <stdio.h>
 
 #include "resp/modes/consistent/leader/for_server.h"
+#include "resp/modes/strong/strong.h"
 #include "resp/session/rights.h"
 #include "resp/session/commands.h"
 #include "resp/session/tracking.h"
@@ -719,6 +720,9 @@ static const cake__command_t client_subcommands[] = {
     {"setinfo", run_setinfo, 4, CMD_PRIVATE, GROUP_CONNECTION, NO_KEYS,
      "(LIB-NAME name|LIB-VER version)", "Records the client's library."},
     {"setname", run_setname, 3, CMD_PRIVATE, GROUP_CONNECTION, NO_KEYS, "name", "Names the connection."},
+    {"strong-keys", cake__run_strong_keys, -2, CMD_ADMIN, GROUP_CONNECTION, NO_KEYS,
+     "[position]", "Returns the next position and a page of the strong keys, which may include deleted keys.",
+     .categories = ACL_ADMIN | ACL_CONNECTION},
     {"tracking", cake__run_tracking, -3, CMD_NO_BATCH, GROUP_CONNECTION, NO_KEYS,
      "(ON|OFF) [REDIRECT client-id] [PREFIX prefix]... [BCAST] [OPTIN] [OPTOUT] [NOLOOP]",
      "Turns invalidations for client-side caching on or off.", .role = ROLE_TRACKING},

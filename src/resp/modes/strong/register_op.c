@@ -25,7 +25,8 @@ typedef enum stage {
     READING,
     PREPARED, /* The script thread has produced a change, which the event loop thread has to send. */
     WRITING,
-    WRITING_BLINDLY
+    WRITING_BLINDLY,
+    LISTING /* CLIENT STRONG-KEYS keeps its page in sent.value, as strings of which the first is the next position. */
 } stage_t;
 
 /* While a register request is in flight, the request owns this struct. Otherwise the session owns it. */
@@ -86,7 +87,7 @@ bool cake__register_op_needs_script_thread(const cake__session_t *session)
 
 bool cake__register_op_has_change(const cake__session_t *session)
 {
-    return session->strong != NULL && session->strong->stage != READING;
+    return session->strong != NULL && session->strong->stage != READING && session->strong->stage != LISTING;
 }
 
 /* ---- Dry runs ---------------------------------------------------------------------------------------------------- */
@@ -335,18 +336,26 @@ static bool end_blind_write(const turn_t *turn, const cake_register_result_t *re
 
 /* ---- Turns ------------------------------------------------------------------------------------------------------- */
 
+/* Gives the session an operation. Returns NULL if there is no memory. */
+static register_op_t *new_op(cake__session_t *session)
+{
+    cake__strong_t *strong = session->context->strong;
+    register_op_t *op = session->strong = cake__calloc(strong->alloc, 1, sizeof *op);
+    if (op == NULL)
+        return NULL;
+    op->strong = strong;
+    op->session = session;
+    op->until_ns = cake__deadline_ns(strong->store->env, RETRY_MS);
+    op->delayed_ns = cake__deadline_ns(strong->store->env, CAKE__DELAYED_MS);
+    reset_buffers(op);
+    return op;
+}
+
 static bool begin(turn_t *turn)
 {
-    cake__session_t *session = cake__session_of(turn->call);
-    cake__strong_t *strong = session->context->strong;
-    turn->op = session->strong = cake__calloc(strong->alloc, 1, sizeof *turn->op);
+    turn->op = new_op(cake__session_of(turn->call));
     if (turn->op == NULL)
         return fail(turn, CAKE_ENOMEM, NULL);
-    turn->op->strong = strong;
-    turn->op->session = session;
-    turn->op->until_ns = cake__deadline_ns(strong->store->env, RETRY_MS);
-    turn->op->delayed_ns = cake__deadline_ns(strong->store->env, CAKE__DELAYED_MS);
-    reset_buffers(turn->op);
     return is_blind(turn) ? begin_blind_write(turn) : begin_reading(turn);
 }
 
@@ -380,4 +389,94 @@ bool cake__register_op_run(cake__resp_call_t *call)
     if (has_reply)
         cake__register_op_cancel(cake__session_of(call));
     return has_reply;
+}
+
+/* ---- Listing ----------------------------------------------------------------------------------------------------- */
+
+static bool has_strong_keys(const cake__resp_db_t *db)
+{
+    return db->mode == &cake__strong_mode || db->prefix_mode == &cake__strong_mode;
+}
+
+static const cake__resp_db_t *listed_db(const cake__session_t *session)
+{
+    return &session->context->dbs[session->state.db];
+}
+
+static bool is_listing(const cake__session_t *session)
+{
+    return session->strong != NULL && session->strong->stage == LISTING;
+}
+
+static void on_page(int err, const cake_slice_t *keys, size_t count, cake_slice_t next, void *arg)
+{
+    register_op_t *op = arg;
+    cake__put_string(&op->sent.value, next);
+    for (size_t i = 0; i < count; i++)
+        cake__put_string(&op->sent.value, keys[i]);
+    on_result(&(cake_register_result_t){.err = err != 0 ? err : op->sent.value.err}, op);
+}
+
+bool cake__strong_keys_prepare(const cake__resp_call_t *call)
+{
+    cake__session_t *session = cake__session_of(call);
+    const cake__resp_db_t *db = listed_db(session);
+    if (call->command->role != ROLE_CLIENT || call->argc < 2 || !cake__arg_is(call->argv[1], "strong-keys") ||
+        !has_strong_keys(db) || session->state.is_in_multi)
+        return true;
+    if (session->strong != NULL)
+        return !session->strong->is_in_flight;
+    register_op_t *op = new_op(session);
+    if (op == NULL)
+        return true;
+    const cake_slice_t after = call->argc > 2 ? call->argv[2] : cake__slice_str("");
+    op->stage = LISTING;
+    op->result.err = after.len > CAKE_REGISTER_NAME_MAX - db->keys.name.len
+                         ? CAKE_ETOOBIG
+                         : cake_registers_list_async(op->strong->registers, db->keys.keyspace, cake__slice(NULL, 0),
+                                                     after, on_page, op);
+    op->is_in_flight = op->result.err == 0;
+    session->context->calls += op->is_in_flight;
+    return !op->is_in_flight;
+}
+
+/* The keyspace can have other registers besides those with a strong prefix. Returns the number of strong keys, and
+ * also writes them unless `reply` is NULL. */
+static size_t put_strong_keys(const cake__resp_db_t *db, cake__reader_t page, const cake__reply_t *reply)
+{
+    size_t count = 0;
+    while (cake__reader_left(&page) > 0) {
+        const cake_slice_t key = cake__get_string(&page, SIZE_MAX);
+        const bool is_strong = cake__is_strong_key(db, key);
+        count += is_strong;
+        if (is_strong && reply != NULL)
+            cake__reply_bulk(reply, key);
+    }
+    return count;
+}
+
+void cake__run_strong_keys(cake__resp_call_t *call)
+{
+    const cake__session_t *session = cake__session_of(call);
+    const cake__resp_db_t *db = listed_db(session);
+    const register_op_t *op = is_listing(session) ? session->strong : NULL;
+    if (call->argc > 3) {
+        cake__syntax_error(call);
+    } else if (has_strong_keys(db) && op == NULL) {
+        cake__reply_error(&call->reply, "ERR CLIENT STRONG-KEYS cannot run in a transaction or without free memory");
+    } else if (op != NULL && op->result.err != 0) {
+        cake__reply_node_failure(session->context, &call->reply, op->result.err, NULL);
+    } else {
+        cake__reader_t page = op == NULL ? cake__reader("", 1) : cake__reader(op->sent.value.data, op->sent.value.len);
+        cake__reply_array(&call->reply, 2);
+        cake__reply_bulk(&call->reply, cake__get_string(&page, SIZE_MAX));
+        cake__reply_array(&call->reply, put_strong_keys(db, page, NULL));
+        (void)put_strong_keys(db, page, &call->reply);
+    }
+}
+
+void cake__strong_keys_finish(cake__session_t *session)
+{
+    if (is_listing(session))
+        cake__register_op_cancel(session);
 }

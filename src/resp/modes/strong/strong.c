@@ -9,7 +9,7 @@
 
 /* ---- Admission --------------------------------------------------------------------------------------------------- */
 
-static bool is_strong(const cake__resp_db_t *db, cake_slice_t key)
+bool cake__is_strong_key(const cake__resp_db_t *db, cake_slice_t key)
 {
     const cake__buf_t *all = &db->context->strong->prefixes;
     for (cake__reader_t left = cake__reader(all->data, all->len); cake__reader_left(&left) > 0;)
@@ -46,7 +46,7 @@ static bool admit(cake__resp_call_t *call, const cake__resp_db_t *db)
     if (!cake__has_keys(call->command))
         return db->mode != &cake__strong_mode || cake__has_flag(call, CMD_INDIRECT) || refuse_kind(call);
     for (size_t at = 0; (at = cake__next_key(call, at)) != 0;) {
-        has_strong_key |= is_strong(db, call->argv[at]);
+        has_strong_key |= cake__is_strong_key(db, call->argv[at]);
         is_one &= cake__slice_equal(call->argv[at], cake__first_key(call));
     }
     if (!has_strong_key)
@@ -120,7 +120,9 @@ const cake__mode_t cake__strong_mode = {
     .schedule = schedule,
     .resume = resume,
     .run = run,
+    .prepare = cake__strong_keys_prepare,
     .is_in_flight = cake__register_op_is_in_flight,
+    .finish = cake__strong_keys_finish,
     .cancel = cake__register_op_cancel,
 };
 

@@ -29,6 +29,9 @@ int cake__strong_read_prefixes(const cake_redis_options_t *options, cake__buf_t 
 void cake__strong_adopt(cake__resp_db_t *db, bool is_strong_db, cake_registers_t *registers);
 void cake__strong_free(cake__strong_t *strong);
 
+/* Returns whether the key is a register in the database. */
+bool cake__is_strong_key(const cake__resp_db_t *db, cake_slice_t key);
+
 /* ---- register_op.c ----------------------------------------------------------------------------------------------- */
 
 /* Returns false if the command has to run again on the next turn of its session. */
@@ -40,5 +43,11 @@ bool cake__register_op_has_change(const cake__session_t *session);
 bool cake__register_op_is_in_flight(const cake__session_t *session);
 /* Detaches the session from its operation, if it has one. A write that is in flight continues. */
 void cake__register_op_cancel(cake__session_t *session);
+
+/* The next three functions implement CLIENT STRONG-KEYS. The first fetches a page of the registers, and returns false
+ * while that page is missing. The second writes the reply, and the third frees the page. */
+bool cake__strong_keys_prepare(const cake__resp_call_t *call);
+void cake__run_strong_keys(cake__resp_call_t *call);
+void cake__strong_keys_finish(cake__session_t *session);
 
 #endif
