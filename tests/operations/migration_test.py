@@ -653,11 +653,40 @@ def test_a_sharded_database_is_migrated_exported_and_imported(cluster: Cluster) 
             assert_equal(source, client, 2)
 
         directory = enable_append_only(source, has_preamble=True)
-        write(source, "MSET a 3 b 4", "RENAME renamed list")
+        write(source, "MSET a 3 b 4", "RENAME renamed list", "SADD from x y", "SADD to z", "EXPIRE to 3600", "SMOVE from to x",
+              "SMOVE from new y", "RPUSH queue 1 2 3", "LMOVE queue busy LEFT RIGHT", "RPOPLPUSH queue busy",
+              "SUNIONSTORE union to to missing new", "ZUNIONSTORE scores 2 to new WEIGHTS 1 2", "BITOP OR bits a b",
+              "ZRANGESTORE best scores 0 0", "SORT busy STORE sorted", "GEOADD map 13 52 to",
+              "GEORADIUS map 13 52 1 km STORE near")
         assert node.run("import", directory, "--replace").status == 0
         assert_equal(source, client, 2)
-        write(source, "SMOVE names numbers x")
-        refused(node.run("import", directory, "--replace", "--progress=none"), 5, "SMOVE", "import dump.rdb")
+        write(source, "SORT busy BY weight:* STORE sorted")
+        refused(node.run("import", directory, "--replace", "--progress=none"), 5, "SORT", "import dump.rdb")
+
+
+def test_a_migration_replaces_and_follows_strong_keys(cluster: Cluster) -> None:
+    node = cluster.add("--storage=memory", f"--redis={(port := free_port())}", "--redis-db=0=data", "--redis-db=1=strong",
+                       "--redis-strong=lock:")
+    client, target = Client(node), f"--redis={port}"
+    wait_for("the registers", lambda: client("SET", "lock:old", 1) == b"OK")
+    assert node.ask("PUT", "/registers/redis-0/unrelated", "1").status == 200
+    assert client("CLIENT", "STRONG-KEYS") == [b"", [b"lock:old"]]
+    assert isinstance(client("CLIENT", "STRONG-KEYS", "x" * 600), RuntimeError)
+    names = [f"key:{number}" for number in range(1100)]  # The names fill more than one page.
+    with Redis(cluster, "source") as source:
+        write(source, "SET lock:a 1 EX 3600", "SET plain 1", "SELECT 1", f"MSET {' 1 '.join(names)} 1")
+        refused(run("migrate", source.url, target), 5, "database 0, which is not empty")
+        write(client, "SELECT 1", "SET stale 1")
+        with migrating(cluster, source.url, target, "--replace") as migration:
+            migration.expect("verified 1102 keys: no differences")
+            assert client("GET", "stale") is None and client("GET", names[-1]) == b"1"
+            write(source, "FLUSHDB", "MSET a 1 b 2", "INCR a")
+            migration.finish()
+        assert [client("GET", key) for key in ("a", "b", names[-1])] == [b"2", b"2", None]
+        write(client, "DEL a", "SELECT 0")
+        assert client("GET", "lock:old") is None and client("TTL", "lock:a") > 3000
+        assert run("import", source.save(), target).status == 0
+        assert node.ask("GET", "/registers/redis-1/a").body == b"2"
 
 
 def test_a_migration_logs_in_over_tls(cluster: Cluster) -> None:

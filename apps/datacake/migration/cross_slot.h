@@ -1,0 +1,18 @@
+/* cross_slot.h runs a command whose keys are in several hash slots, which a sharded database rejects. The keys are
+ * renamed into the slot of the first key, and are renamed back after the command:
+ *
+ *      SMOVE a b x   ─▶   RENAMENX b {slot of a}b;  SMOVE a {slot of a}b x;  RENAME {slot of a}b b
+ *
+ * The steps are not atomic, so no other client may use the database, and no key may expire meanwhile. */
+#ifndef DATACAKE_APP_MIGRATION_CROSS_SLOT_H
+#define DATACAKE_APP_MIGRATION_CROSS_SLOT_H
+
+#include "redis_client/target.h"
+
+/* Sets *is_sharded if the database, which must be empty, rejects commands across slots. */
+bool cross_slot_probe(target_t *target, unsigned db, bool *is_sharded);
+
+/* Works like target_send, but moves the keys into one slot if that is necessary. The argument of on_reply is the target. */
+bool cross_slot_send(target_t *target, unsigned db, resp_words_t command, target_reply_fn on_reply);
+
+#endif
