@@ -1,7 +1,7 @@
 """Runs every cell of the table in docs/reference/operations.md on one cluster.
 
-Each row has a function, which returns whether the operation covers a kind of data. Before it returns False, it checks
-that the error names the data and the remedy."""
+Each row has a function, which returns whether the operation covers a kind of data. The tests of the Python package
+cover the row Python."""
 # ctest: no-tsan: other tests run the threads of each operation
 import binascii
 import functools
@@ -9,20 +9,27 @@ import http.server
 import json
 import pathlib
 import re
+import select
+import subprocess
 import sys
 import tempfile
 import threading
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
 from groups.groups_command_test import running_hosts
+from operations.migration_test import SERVER, Redis
 from operations.restore_part_test import create_sharded, encode, export, succeed
-from processes import DATACAKE, Node, main, refused, run, wait_for
+from processes import DATACAKE, ENVIRONMENT, PATIENCE_S, Node, main, refused, run, wait_for
 from support.cluster import Cluster, wait_for_all
 from support.consistent import REDIS
 from support.redis_client import Client
 
 PAGE = pathlib.Path(__file__).resolve().parents[2] / "docs" / "reference" / "operations.md"
-FLAGS = (*REDIS, "--redis-db=0=consistent", "--redis-db=1=consistent")
+FLAGS = (*REDIS, "--redis-db=0=consistent", "--redis-db=1=consistent", "--redis-events=K$")
+# The Redis database with this number and mode has the data of each column.
+DATABASES = {"Sharded database": (0, "consistent,sharded"), "Consistent database": (1, "consistent"),
+             "Keyspace": (2, "data,keyspace=books"), "Sharded keyspace": (3, "data,keyspace=orders"),
+             "Registers": (4, "strong,keyspace=names")}
 SAVED = {f"key:{number}": "old" for number in range(12)}
 
 
@@ -92,17 +99,9 @@ def back_up_directory(node):
 def can_back_up_directory(kind, kinds):
     if kind.title.startswith("Sharded"):
         result = run("backup", "--data-dir", kind.node.dir / "data", make_dir(kind.node) / "backup")
-        refused(result, 5, kind.title.lower(), "--http")
+        refused(result, 5, "sharded", "--http")
         return False
-    if kind.part is None:  # A server has no replica of a program's group, so the program copies its own files.
-        return list(back_up_hosts(kind.node).glob("node-4/wal/*")) != []
     return kind.title in read_restored(back_up_directory(kind.node), *kinds)
-
-
-def back_up_hosts(node):
-    directory = make_dir(node)
-    succeed(node.run("groups", "--backup", directory, "--node", "4"))
-    return directory
 
 
 def can_restore_keys(kind, _):
@@ -125,6 +124,7 @@ def can_restore_keys(kind, _):
 
 # ---- The other rows -------------------------------------------------------------------------------------------------
 
+@functools.cache
 def can_export_and_import(kind, _):
     exported = kind.node.run("export", kind.name, *kind.flags).out
     before = kind.read()
@@ -133,9 +133,8 @@ def can_export_and_import(kind, _):
     return len(before) >= len(SAVED) and kind.read() == before
 
 
-def can_download_rdb(kind, _):
-    """Only node 3 has databases in keyspaces and registers."""
-    client = Client(kind.node if "--db" in kind.part else kind.node.cluster.nodes[2])
+def can_download_rdb(node):
+    client = Client(node)
     assert client("REPLCONF", "capa", "eof", "rdb-only", 1) == b"OK"
     client.send("SYNC")
     client.file.flush()
@@ -147,23 +146,78 @@ def can_download_rdb(kind, _):
     return False
 
 
-def is_unsharded(node):
-    return not node.ask("GET", "/cluster/shards").json()["shards"]
+@functools.cache
+def migrate(node, *kinds):
+    """One migration replaces the keys of all kinds, after each has lost a key and has gained another."""
+    with Redis(node.cluster, "source") as source:
+        for kind in kinds:
+            kind.delete("key:4")
+            kind.put({"stale": "stale"})
+            assert source("SELECT", DATABASES[kind.title][0]) == b"OK"
+            assert source("MSET", *(word for pair in SAVED.items() for word in pair)) == b"OK"
+        wait_for("equal replicas", lambda: node.run("verify").status == 0)
+        succeed(node.run("migrate", source.url, "--replace", "--finish-when-idle=1"))
+    wait_for("equal replicas", lambda: node.run("verify").status == 0)
 
 
-def can_change_mode(kind, _):
-    """A database visits the mode of the kind, and returns with all its keys."""
-    node, number = kind.node, "0" if kind.title == "Sharded database" else "1"
-    if kind.title == "Sharded keyspace":
-        refused(node.cluster.nodes[2].run("convert", "3", "--from", "data"), 5, "sharded keyspace orders", "export")
-        return False
-    if number == "0":
-        refused(node.run("convert", "0", "--to", "data"), 5, "database 0 is sharded", "config set db.0 consistent")
-        succeed(node.run("config", "set", "db.0", "consistent"))
-        wait_for("an unsharded database", lambda: all(map(is_unsharded, node.cluster.nodes)))
-    mode = "strong" if kind.flags else "data"
-    moves = [succeed(node.run("convert", number, direction, mode)) for direction in ("--to", "--from")]
-    return all(f"moved {len(SAVED)} keys" in move for move in moves)
+def can_migrate(kind, kinds):
+    migrate(kind.node, *kinds)
+    return kind.read() == SAVED
+
+
+def can_convert(kind, _):
+    """A database leaves the mode of the kind, and returns with all its keys."""
+    number, mode = DATABASES[kind.title]
+    other = "data" if mode.startswith("consistent") else "consistent"
+    moves = [succeed(kind.node.run("config", "set", f"db.{number}", value)) for value in (other, mode)]
+    return all(f"new mode: {len(SAVED)}." in move for move in moves) and kind.read() == SAVED
+
+
+def can_watch(kind, _):
+    node = kind.node
+    if kind.part is None:
+        return "watch" in succeed(run("help", "groups"))
+    if "--db" in kind.part:
+        client, channel = Client(node), f"__keyspace@{kind.part[1]}__:key:5".encode()
+        assert client("SUBSCRIBE", channel) == [b"subscribe", channel, 1]
+        kind.put({"key:5": "old"})
+        return client.read() == [b"message", channel, b"set"]
+    words = ("register", "watch", kind.name, "key:5") if kind.flags else ("watch", kind.name, "--after=", "--values")
+    with subprocess.Popen([DATACAKE, *words, f"--http=127.0.0.1:{node.http}"], stdout=subprocess.PIPE, bufsize=0,
+                          env=ENVIRONMENT) as watch:
+        try:
+            return wait_for("a change", lambda: select.select([watch.stdout], [], [], PATIENCE_S)[0]
+                            and b'"old"' in watch.stdout.readline())
+        finally:
+            watch.kill()
+
+
+@functools.cache
+def add_node(cluster):
+    cluster.nodes.append(Node(cluster, 7, *FLAGS))
+    cluster.nodes[-1].start(wait=False)
+    wait_for_all(cluster.nodes)
+    return cluster.nodes[-1]
+
+
+def can_resize(kind, _):
+    """A new node serves the data. The tests of each kind check how its replicas move."""
+    added = add_node(kind.node.cluster)
+    if kind.part is None:
+        return wait_for("the group", lambda: list_groups(added, kind.name))
+    if "--keyspace" in kind.part:
+        assert kind.node.run("keyspace", "create", kind.name, "--shards=6", "--replicas=2").status != 0
+    return kind.read(added) == kind.read() != {}
+
+
+def is_in_web_ui(kind, _):
+    """The web UI builds its lists from these responses. Other tests run its scripts."""
+    assert b"<html" in kind.node.ask("GET", "/").body
+    if kind.part is None:
+        return list_groups(kind.node, kind.name)
+    if kind.flags:
+        return b'"key:5"' in kind.node.ask("GET", f"/registers/{kind.name}").body
+    return f'"{kind.name}"'.encode() in kind.node.ask("GET", "/session" if "--db" in kind.part else "/kv").body
 
 
 @functools.cache
@@ -203,21 +257,23 @@ def can_drop(kind, kinds):
         assert "add --registers" in node.run("drop", kind.name).err
     assert kind.read(), "an earlier drop has deleted other data"
     succeed(node.run("drop", *(kind.part if "--db" in kind.part else (kind.name, *kind.flags))))
-    return not kind.read()
+    assert not kind.read()
+    return kind.name not in [keyspace["name"] for keyspace in node.ask("GET", "/cluster/shards").json()["store"]["keyspaces"]]
 
 
-OPERATIONS = {"Back up a data directory": can_back_up_directory,
-              "Download an RDB file at one point in time": can_download_rdb,
-              "Change the mode": can_change_mode,
-              "Back up through a node": can_restore_cluster,
-              "Restore a cluster": can_restore_cluster,
-              "Restore keys": can_restore_keys,
-              "Export and import": can_export_and_import,
+OPERATIONS = {"Convert": can_convert,
+              "Migrate": can_migrate,
+              "Backup": can_restore_cluster,
+              "Restore": can_restore_cluster,
+              "Restore of one key": can_restore_keys,
+              "Export": can_export_and_import,
+              "Import": can_export_and_import,
               "Verify": can_verify,
+              "Watch": can_watch,
               "Pause moves": can_pause,
-              "Drop": can_drop}
-# These operations work only in a cluster without shards.
-EARLY = list(OPERATIONS)[:3]
+              "Web UI": is_in_web_ui,
+              "Resize": can_resize,
+              "Delete as a whole": can_drop}
 
 
 def read_table():
@@ -225,28 +281,20 @@ def read_table():
     rows = [[re.sub(r"\[(.*?)\]\(.*?\)", r"\1", cell).strip() for cell in line.split("|")[1:-1]]
             for line in PAGE.read_text().splitlines() if line.startswith("|")]
     return {(row[0], title): cell for row in rows[2:] for title, cell in zip(rows[0][1:], row[1:], strict=True)
-            if not cell.startswith("Not applicable")}
+            if row[0] != "Python" and cell != "Not applicable"}
 
 
 def check_cells(untested, operations, *kinds):
     for operation in operations:
         for kind in kinds:
             if cell := untested.pop((operation, kind.title), None):
-                is_covered = cell.startswith(("Yes", "Only that node"))
-                assert bool(OPERATIONS[operation](kind, kinds)) == is_covered, (operation, kind.title)
-
-
-def shard_database(node):
-    def is_spread(member):
-        layout = member.ask("GET", "/cluster/shards").json()
-        return layout["misplaced_buckets"] == 0 and sum(shard["buckets"] > 0 for shard in layout["shards"][1:]) > 1
-    succeed(node.run("config", "set", "db.0", "consistent,sharded"))
-    wait_for("shards with buckets", lambda: is_spread(node))
+                assert re.fullmatch(r"Yes|Limited: .+|No(: .+)?", cell), cell
+                if operation != "Migrate" or SERVER is not None:
+                    assert bool(OPERATIONS[operation](kind, kinds)) != cell.startswith("No"), (operation, kind.title)
 
 
 def test_the_table_of_operations_is_true(cluster):
-    others = ("--redis-db=2=data", "--redis-db=3=consistent,keyspace=orders")
-    cluster.nodes = [Node(cluster, 1, *FLAGS), Node(cluster, 2, *FLAGS), Node(cluster, 3, *FLAGS, *others)]
+    cluster.nodes = [Node(cluster, node_id, *FLAGS) for node_id in (1, 2, 3)]
     for member in cluster.nodes:
         member.start(wait=False)
     wait_for_all(cluster.nodes)
@@ -260,16 +308,23 @@ def test_the_table_of_operations_is_true(cluster):
     for kind in *unsharded, database:
         kind.put(SAVED)
     refused(node.run("export", "names"), 1, "has only registers", "--registers")
-    check_cells(untested, EARLY, *unsharded)
+    assert can_download_rdb(node) and all(can_back_up_directory(kind, unsharded) for kind in unsharded)
     create_sharded(node, "orders")
     keyspace.put(SAVED)
-    check_cells(untested, EARLY, keyspace)
-    shard_database(node)
-    check_cells(untested, EARLY, database)
+    assert not can_back_up_directory(keyspace, ())
+    for kind in *unsharded, keyspace:
+        number, mode = DATABASES[kind.title]
+        succeed(node.run("config", "set", f"db.{number}", mode))
+    assert not can_download_rdb(node)
+    check_cells(untested, ["Convert"], *unsharded, keyspace)  # A conversion requires that all nodes are servers.
+    succeed(node.run("config", "set", "db.0", "consistent,sharded"))
+    assert not can_back_up_directory(database, ())
+    check_cells(untested, ["Convert", "Migrate"], *unsharded, database, keyspace)
+    for name in "db.2", "db.3":  # The remaining rows use plain keyspaces.
+        succeed(node.run("config", "unset", name))
     with running_hosts(node, "hosts", (4, 5, 6), [groups.name]):
         wait_for("the group", lambda: [group["healthy"] for group in list_groups(node, groups.name)] == [True])
-        check_cells(untested, EARLY, groups)
-        shard_database(node)
+        refused(node.run("groups", "--backup", make_dir(node), "--node", "1"), 5, "use datacake backup")
         check_cells(untested, OPERATIONS, *unsharded, database, keyspace, groups)
     assert not untested, untested
 
