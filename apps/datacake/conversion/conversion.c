@@ -384,7 +384,7 @@ static const char *keyspace_of(const conversion_t *conversion)
     return redis_modes_find(conversion->modes, conversion->request->db)->keyspace;
 }
 
-/* A finished export may be repeated during the rolling restart that follows it, and then leaves the other mode alone. */
+/* A finished export may be repeated during the rolling restart that follows it, and leaves the other mode alone. */
 static bool needs_other_keys(const conversion_t *conversion)
 {
     return conversion->request->is_to_consistent || current_stage(conversion) != STAGE_EXPORTED;

@@ -1,8 +1,9 @@
 /* conversion.h moves the keys of a database into or out of the mode consistent, on a node of a running cluster.
  *
  * Both directions run while all nodes serve the database as consistent, so no client can change the keys of the other
- * mode. The node reaches those keys through a private Redis port (private_port.h). A fencing token, the *fence* (datacake/redis.h),
- * closes the consistent database to clients, and records the stage from which a repeated conversion continues:
+ * mode. The node reaches those keys through a private Redis port (private_port.h). A fencing token, the *fence*
+ * (datacake/redis.h), closes the consistent database to clients. It also records the stage from which a repeated
+ * conversion continues:
  *
  *   into consistent:    none ─▶ CLOSED  ─▶ IMPORTING or MERGING ─▶ IMPORTED ─▶ none
  *                               is empty?  copy and verify         delete the source

@@ -12,7 +12,7 @@
 /* Sets *is_sharded if the database, which must be empty, rejects commands across slots. */
 bool cross_slot_probe(target_t *target, unsigned db, bool *is_sharded);
 
-/* Works like target_send, but moves the keys into one slot if that is necessary. The argument of on_reply is the target. */
+/* Works like target_send, but moves the keys into one slot if necessary. on_reply receives the target. */
 bool cross_slot_send(target_t *target, unsigned db, resp_words_t command, target_reply_fn on_reply);
 
 #endif
