@@ -258,7 +258,8 @@ def can_drop(kind, kinds):
     assert kind.read(), "an earlier drop has deleted other data"
     succeed(node.run("drop", *(kind.part if "--db" in kind.part else (kind.name, *kind.flags))))
     assert not kind.read()
-    return kind.name not in [keyspace["name"] for keyspace in node.ask("GET", "/cluster/shards").json()["store"]["keyspaces"]]
+    sharded = node.ask("GET", "/cluster/shards").json()["store"]["keyspaces"]
+    return kind.name not in [keyspace["name"] for keyspace in sharded]
 
 
 OPERATIONS = {"Convert": can_convert,

@@ -653,11 +653,11 @@ def test_a_sharded_database_is_migrated_exported_and_imported(cluster: Cluster) 
             assert_equal(source, client, 2)
 
         directory = enable_append_only(source, has_preamble=True)
-        write(source, "MSET a 3 b 4", "RENAME renamed list", "SADD from x y", "SADD to z", "EXPIRE to 3600", "SMOVE from to x",
-              "SMOVE from new y", "RPUSH queue 1 2 3", "LMOVE queue busy LEFT RIGHT", "RPOPLPUSH queue busy",
+        write(source, "MSET a 3 b 4", "RENAME renamed list", "SADD from x y", "SADD to z", "EXPIRE to 3600",
+              "SMOVE from to x", "SMOVE from new y", "RPUSH queue 1 2 3", "LMOVE queue busy LEFT RIGHT",
+              "RPOPLPUSH queue busy", "SORT busy STORE sorted",
               "SUNIONSTORE union to to missing new", "ZUNIONSTORE scores 2 to new WEIGHTS 1 2", "BITOP OR bits a b",
-              "ZRANGESTORE best scores 0 0", "SORT busy STORE sorted", "GEOADD map 13 52 to",
-              "GEORADIUS map 13 52 1 km STORE near")
+              "ZRANGESTORE best scores 0 0", "GEOADD map 13 52 to", "GEORADIUS map 13 52 1 km STORE near")
         assert node.run("import", directory, "--replace").status == 0
         assert_equal(source, client, 2)
         write(source, "SORT busy BY weight:* STORE sorted")
@@ -665,8 +665,8 @@ def test_a_sharded_database_is_migrated_exported_and_imported(cluster: Cluster) 
 
 
 def test_a_migration_replaces_and_follows_strong_keys(cluster: Cluster) -> None:
-    node = cluster.add("--storage=memory", f"--redis={(port := free_port())}", "--redis-db=0=data", "--redis-db=1=strong",
-                       "--redis-strong=lock:")
+    node = cluster.add("--storage=memory", f"--redis={(port := free_port())}", "--redis-db=0=data",
+                       "--redis-db=1=strong", "--redis-strong=lock:")
     client, target = Client(node), f"--redis={port}"
     wait_for("the registers", lambda: client("SET", "lock:old", 1) == b"OK")
     assert node.ask("PUT", "/registers/redis-0/unrelated", "1").status == 200

@@ -42,7 +42,7 @@ def modes_of(nodes, db=0):
 
 @contextlib.contextmanager
 def staying_ready(nodes):
-    """The new group of the consistent databases has three seconds to reach all nodes, which a stalled machine misses."""
+    """A new group of consistent databases has three seconds to reach all nodes, and a stalled machine needs more."""
     lost_leader = b"have no leader that the node can reach", b"does not receive the notifications", b"still contacting"
     is_over = threading.Event()
 
@@ -234,11 +234,13 @@ def test_one_command_enters_or_leaves_a_sharded_database(cluster: Cluster) -> No
     wait_for("the pause", lambda: first.ask("GET", "/cluster/shards").json()["paused"])
     expect_refusal("shards --resume")
     assert first.run("shards", "--resume").status == 0
-    wait_for("the end of the pause", lambda: not any(node.ask("GET", "/cluster/shards").json()["paused"] for node in nodes))
+    wait_for("the end of the pause",
+             lambda: not any(node.ask("GET", "/cluster/shards").json()["paused"] for node in nodes))
 
     with concurrent.futures.ThreadPoolExecutor() as pool:  # The repetition on another node waits for the first command.
         running = pool.submit(change, first, "set", "db.0", "data")
-        wait_for("the moves", lambda: running.done() or first.ask("GET", "/cluster/convert").json()["returning_buckets"])
+        wait_for("the moves",
+                 lambda: running.done() or first.ask("GET", "/cluster/convert").json()["returning_buckets"])
         assert "Keys moved" not in change(second, "set", "db.0", "data")
         assert "Keys moved to the new mode: 40." in running.result()
     assert modes_of(nodes) == {"data"} and Client(second)("MGET", *values) == list(values.values())
