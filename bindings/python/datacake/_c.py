@@ -39,16 +39,21 @@ ERRORS: dict[str, type[errors.Error]] = {
 }
 
 
+def error(result: int, message: str = "", about: str = "") -> errors.Error:
+    """Return the exception for a negative result."""
+    code, message = text(lib.cake_err_name(result)), message or text(lib.cake_strerror(result))
+    if result == lib.CAKE_ECLOSED:
+        message = "the node is closed, has not been started, or belongs to the parent of this forked process"
+    exception = ERRORS.get(code, errors.Error)(f"{about}: {message}" if about else message)
+    exception.code = code
+    return exception
+
+
 def check(result: int, message: str = "", about: str = "") -> int:
     """Raises what a negative result stands for."""
     if result >= 0:
         return result
-    code, message = text(lib.cake_err_name(result)), message or text(lib.cake_strerror(result))
-    if result == lib.CAKE_ECLOSED:
-        message = "the node is closed, has not been started, or belongs to the parent of this forked process"
-    error = ERRORS.get(code, errors.Error)(f"{about}: {message}" if about else message)
-    error.code = code
-    raise error
+    raise error(result, message, about)
 
 
 def allocated(pointer: Any) -> Any:

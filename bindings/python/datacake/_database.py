@@ -76,3 +76,12 @@ class Database(Generic[V]):
     def keys(self, prefix: str = "", *, after: str | None = None) -> Iterator[str]:
         """Iterate over the keys of all types, in the same way as :meth:`scan`."""
         return block_each(self._aio.keys(prefix, after=after))
+
+    def execute(self, command: str, *arguments: str | bytes | float) -> Any:
+        """Run a Redis command, such as ``execute("HSET", "cart", "mug", 2)``, and return its reply.
+
+        The codec does not apply. A reply is ``bytes``, ``int``, ``None``, a list, or ``str`` for a status such as "OK".
+
+        :raises InvalidError: The command has failed with an error such as ``WRONGTYPE``, or it blocks or subscribes.
+        """
+        return block(self._aio.execute(command, *arguments))

@@ -153,6 +153,19 @@ void on_committed(int err, cake_consistent_result_t *result, void *arg)
         answer(letter, err, result != NULL ? result->message : NULL);
 }
 
+void on_replied(int err, cake_slice_t replies, void *arg)
+{
+    letter_t *spare = arg;
+    const cake_slice_t nothing = {0};
+    letter_t *letter = err == 0 ? letter_of(spare->mailbox, spare->route, nothing, replies, nothing) : NULL;
+    if (letter != NULL) {
+        letter_free(spare);
+        post(letter);
+    } else {
+        answer(spare, err != 0 ? err : CAKE_EUNCERTAIN, err != 0 ? NULL : "there is no memory for the reply");
+    }
+}
+
 void on_log(void *arg, cake_log_level_t level, const char *message)
 {
     mailbox_t *mailbox = arg;

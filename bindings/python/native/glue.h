@@ -34,12 +34,13 @@ typedef struct letter {
 
 enum { CHANGE_PUT = -1, CHANGE_DELETE = -2, CHANGE_EXPIRED = -3, CHANGE_RESET = -4, CHANGE_SILENT = -5 };
 
-letter_t *letter_new(mailbox_t *mailbox, uint64_t route); /* the argument of the next four, which cannot fail then */
+letter_t *letter_new(mailbox_t *mailbox, uint64_t route); /* the argument of the next five, which cannot fail then */
 void letter_free(letter_t *letter);
 void on_done(const cake_result_t *result, void *letter);
 void on_counted(const cake_result_t *result, int64_t value, void *letter);
 void on_agreed(const cake_register_result_t *result, void *letter);
 void on_committed(int err, cake_consistent_result_t *result, void *letter);
+void on_replied(int err, cake_slice_t replies, void *letter);
 
 mailbox_t *mailbox_new(void);
 void mailbox_free(mailbox_t *mailbox);

@@ -81,6 +81,18 @@ class Databases(unittest.TestCase):
         self.assertEqual(list(db.keys(after="")), keys[1:])
         self.assertEqual([entry.key for entry in db.scan("k1", after="k1997")], ["k1998", "k1999"])
 
+    def test_commands_reach_all_types(self) -> None:
+        db, other = nodes[0].database(7), nodes[1].database(7)
+        self.assertEqual(db.execute("HSET", "cart", "mug", 2, b"\r\n", 0.5), 2)
+        self.assertEqual(other.execute("HMGET", "cart", "mug", "none", b"\r\n"), [b"2", None, b"0.5"])
+        self.assertEqual(db.execute("SET", "text", b"a\r\nb"), "OK")
+        self.assertEqual(db.execute("GET", "text"), b"a\r\nb")
+        self.assertRaisesRegex(datacake.InvalidError, "WRONGTYPE", db.execute, "LPUSH", "cart", 1)
+        self.assertRaisesRegex(datacake.InvalidError, "connection of its own", db.execute, "SUBSCRIBE", "news")
+        self.assertRaises(TypeError, db.execute, "SET", "text", None)
+        nested, error = db.execute("EVAL", "return {{1}, redis.error_reply('ERR inside')}", 0)
+        self.assertEqual((nested, type(error)), ([1], datacake.InvalidError))
+
     def test_a_database_can_be_sharded(self) -> None:
         self.assertRaises(datacake.InvalidError, Node, 9, redis=REDIS, sharded=[16])
         self.assertRaises(datacake.InvalidError, Node, 9, sharded=[0])

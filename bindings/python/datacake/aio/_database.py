@@ -5,6 +5,7 @@ from typing import Any, Generic, Self, TypeVar, overload
 
 from .. import _c, errors
 from .._c import Letter, ffi, lib
+from .._replies import read_reply
 from .._runtime import Runtime
 from .._values import Codec, Duration, Entry, V
 
@@ -83,7 +84,7 @@ class Database(Generic[V]):
         """
         rows = (await self._run(Transaction[V]().get(key)))[0].entries
         if rows and not _is_string(rows[0]):
-            raise errors.InvalidError(f"{key!r} is a {_c.decode(rows[0].note)}; read it with a Redis client")
+            raise errors.InvalidError(f"{key!r} is a {_c.decode(rows[0].note)}; read it with a Redis client or with execute()")
         return rows[0].entry(key, self._codec) if rows else None
 
     @overload
@@ -136,6 +137,22 @@ class Database(Generic[V]):
         async for row in self._rows(prefix, after, lib.CAKE_CONSISTENT_KEYS_ONLY):
             yield _c.decode(row.key)
 
+    async def execute(self, command: str, *arguments: str | bytes | float) -> Any:
+        """Run a Redis command, such as ``execute("HSET", "cart", "mug", 2)``, and return its reply.
+
+        The codec does not apply. A reply is ``bytes``, ``int``, ``None``, a list, or ``str`` for a status such as "OK".
+
+        :raises InvalidError: The command has failed with an error such as ``WRONGTYPE``, or it blocks or subscribes.
+        """
+        data = [_word(word) for word in (command, *arguments)]
+        words = ffi.new("cake_slice_t[]", [_c.borrowed(word) for word in data])
+        commands = ffi.new("cake_redis_command_t *", {"words": words, "count": len(data)})
+        if not lib.cake_redis_is_batchable(commands):
+            raise errors.InvalidError(f"{command} needs a connection of its own; send it with a Redis client")
+        batch = _c.sized("cake_redis_batch_t", db=self.number, commands=commands, count=1)
+        letter = await self._runtime.ask("redis_run", self._runtime.redis, batch, callback=lib.on_replied)
+        return read_reply(letter.value)
+
     def _guarded(self, key: str, version: int | None) -> Transaction[V]:
         return Transaction() if version is None else Transaction[V]().if_version(key, version)
 
@@ -169,6 +186,12 @@ class Database(Generic[V]):
         request = _c.sized("cake_consistent_request_t", db=self.number, conditions=conditions,
                            condition_count=len(tests), operations=operations, operation_count=len(steps))
         return (await self._runtime.ask("consistent", self._runtime.redis, request, callback=lib.on_committed)).outcomes
+
+
+def _word(word: str | bytes | float) -> bytes:
+    if isinstance(word, bool) or not isinstance(word, (str, bytes, int, float)):
+        raise TypeError(f"an argument must be str, bytes, int or float, not {type(word).__name__}")
+    return word if isinstance(word, bytes) else _c.encode(str(word))
 
 
 def _is_string(row: Letter) -> bool:
