@@ -6,6 +6,7 @@ import http.client
 import json
 import os
 import pathlib
+import shlex
 import socket
 import ssl
 import subprocess
@@ -19,6 +20,7 @@ from support.servers import PATIENCE_S, wait_for
 
 RELEASED = "e2c552ed"
 PASSWORD = "correct-horse-battery"
+SHARDED_DB, KEYS = 1, [b"key:%d" % number for number in range(8)]
 USER = 1000680000  # Helm would print a number of this size with an exponent.
 PATIENCE = f"--timeout={PATIENCE_S}s"  # This time is less than the 5 minutes for which a pod can wait before it stops.
 
@@ -47,7 +49,7 @@ def wait_for_nodes(count):
         wait_for(f"{count} replicas", lambda ordinal=ordinal: store(ordinal)["replicas"] == count)
 
 
-def redis(*words):
+def redis(*words, db=0):
     """Sends a command through the Service."""
     def connect():
         try:
@@ -57,7 +59,7 @@ def redis(*words):
 
     with wait_for("the Service", connect) as connection:
         client = Client(connection)
-        assert client("AUTH", PASSWORD) == b"OK"
+        assert client("AUTH", PASSWORD) == client("SELECT", db) == b"OK"
         return client(*words)
 
 
@@ -165,6 +167,24 @@ def keep_a_needed_pod_until_all_pods_are_deleted(_):
     wait_for_nodes(3)
 
 
+def create_sharded_data(_):
+    datacake(1, "config", "set", f"db.{SHARDED_DB}", "consistent,sharded")
+    for key in KEYS:
+        assert redis("SET", key, key, db=SHARDED_DB) == b"OK"
+    datacake(1, "keyspace", "create", "orders", "--shards=8")
+    datacake(1, "put", "orders", "order", "kept")
+
+
+def load_sharded_data(notes):
+    """Runs the command that the chart has printed."""
+    assert "LOADING" in str(redis("GET", KEYS[0], db=SHARDED_DB))
+    fails(["kubectl", "exec", "cake-1", "--", "datacake", "get", "orders", "order"], "not loaded yet")
+    command, = (line for line in notes.splitlines() if "restore --shards" in line)
+    run(*shlex.split(command))
+    assert redis("MGET", *KEYS, db=SHARDED_DB) == KEYS
+    assert datacake(3, "get", "orders", "order").strip() == "kept"
+
+
 def restore_a_backup(work):
     datacake(2, "backup", "/backups/monday")
     datacake(1, "backup", "--verify", "/backups/monday")
@@ -176,8 +196,9 @@ def restore_a_backup(work):
     install = ["helm", "install", "cake", CHART, "-f", work / "values.yaml", "--set", "restoreFrom=/backups/monday"]
     fails(install, "requires new volumes")
     kubectl("delete", "pvc", "-l", "app.kubernetes.io/name=datacake,app.kubernetes.io/instance=cake", PATIENCE)
-    run(*install, "--wait")
+    notes = run(*install, "--wait")
     wait_for_nodes(3)
+    load_sharded_data(notes)
     assert redis("GET", "n") == b"6" and redis("INCR", "n") == 7
     run(*upgrade("restoreFrom="))
     wait_for_nodes(3)
@@ -187,7 +208,7 @@ def restore_a_backup(work):
 
 STORY = [install_released_chart, turn_on_https_and_change_the_pods, ask_for_the_master,
          drain_nothing_for_a_rejected_change, scale_down_with_a_dead_pod, delete_all_pods,
-         keep_a_needed_pod_until_all_pods_are_deleted, restore_a_backup]
+         keep_a_needed_pod_until_all_pods_are_deleted, create_sharded_data, restore_a_backup]
 
 
 def test(work):

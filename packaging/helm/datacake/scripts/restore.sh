@@ -1,6 +1,7 @@
 #!/bin/sh
 # Restores a backup as a new cluster. Arguments: FROM REPLICAS
 # A backup keeps the ID of its node. Every pod reads the backup, and only the pod with that ID keeps the result.
+# The sharded data is left out, because `datacake restore --shards` later streams it into all pods.
 set -eu
 cd /var/lib/datacake
 rm -rf restoring
@@ -8,7 +9,7 @@ if [ -e data ] || getent hosts "$READY_SERVICE" >/dev/null; then
     echo "the cluster exists already, so this pod restores nothing"
     exit 0
 fi
-datacake restore --new-cluster --data-dir restoring "$1"
+datacake restore --new-cluster --defer-shards --data-dir restoring "$1"
 id=$(awk '$1 == "node-id" { print $2 }' restoring/node)
 if [ "$id" -gt "$2" ]; then
     echo "the backup is of node $id, but there are only $2 pods; install with replicas=$id, and then scale down" >&2
