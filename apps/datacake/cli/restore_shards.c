@@ -11,6 +11,7 @@
 #include "backup/source.h"
 #include "cli/restore_part.h"
 #include "client/ask.h"
+#include "client/query.h"
 #include "common/clock.h"
 #include "resp/modes/consistent/leader/for_server.h"
 
@@ -18,7 +19,6 @@
 #include <stdlib.h>
 #include <time.h>
 
-#define FENCES_PATH    "/cluster/load/databases"
 #define SPREAD_WAIT_MS 300000u
 #define STEADY_MS      2000u /* A node's copy of the layout is about a second old. */
 #define POLL_NS        200000000
@@ -80,25 +80,6 @@ static int await_shards(const args_t *args)
 }
 
 /* ---- Loading ----------------------------------------------------------------------------------------------------- */
-
-/* A node before version 0.5.0 lacks the route, and has no database that waits. */
-static int find_waiting_dbs(const args_t *args, bool *is_waiting)
-{
-    client_t *client = NULL;
-    response_t response;
-    int status = client_from_args(args, &client);
-    if (status != 0)
-        return status;
-    const int err = client_request(client, "POST", FENCES_PATH, "", 0, NULL, NULL, &response);
-    if (err != 0 || (response.status != 200 && response.status != 404))
-        status = client_fail(args, client, err, &response);
-    json_t *answer = status == 0 ? json_loadb(response.body.data, response.body.len, 0, NULL) : NULL;
-    *is_waiting = number_of(answer, "databases") != 0;
-    json_decref(answer);
-    response_free(&response);
-    client_close(client);
-    return status;
-}
 
 static int change_fences(const args_t *args, const char *verb, uint64_t fence, uint32_t *dbs)
 {
@@ -180,14 +161,18 @@ static int load_databases(draft_job_t job)
 int restore_shards_run(const args_t *args)
 {
     draft_job_t job;
-    bool has_databases = false;
+    uint32_t dbs;
+    char why[QUERY_WHY_MAX];
     job_init(&job, args);
     if (args_has(args, "data-dir") || args_has(args, "new-cluster") || args_has(args, "defer-shards"))
         return fail(args, EXIT_USAGE,
                     "--shards loads a running cluster; leave out --data-dir, --new-cluster and --defer-shards");
     int status = source_find(&job);
-    status = status != 0 ? status : find_waiting_dbs(args, &has_databases);
-    if (status == 0 && has_databases)
-        status = load_databases(job);
-    return status != 0 ? status : job_exit_status(restore_keyspaces(&job, has_databases));
+    if (status != 0)
+        return status;
+    if ((status = query_waiting_dbs(args, &dbs, why)) != 0)
+        return fail(args, status, "%s%s", why,
+                    status == EXIT_UNREACHABLE ? "; check that the node is running and that --http is its address" : "");
+    status = dbs != 0 ? load_databases(job) : 0;
+    return status != 0 ? status : job_exit_status(restore_keyspaces(&job, dbs != 0));
 }

@@ -5,6 +5,7 @@
  * therefore compared once it has applied every entry that was committed when the verification began. */
 #include "cli/verify_replicated.h"
 
+#include "client/query.h"
 #include "common/clock.h"
 #include "diagnosis/findings.h"
 
@@ -37,22 +38,13 @@ static void add_finding(report_t *report, const char *kind, const char *result, 
 /* Returns the response, or adds a finding and returns NULL. */
 static json_t *fetch(const args_t *args, report_t *report, const char *kind, const char *method, const char *path)
 {
-    client_t *client = NULL;
-    response_t response = {0};
-    char why[512] = "not compared, because the node did not respond";
-    const bool has_response =
-        client_from_args(args, &client) == 0 &&
-        client_request(client, method, path, strcmp(method, "GET") == 0 ? NULL : "", 0, NULL, NULL, &response) == 0;
-    json_t *root =
-        has_response && response.status == 200 ? json_loadb(response.body.data, response.body.len, 0, NULL) : NULL;
-    if (has_response && root == NULL)
-        (void)client_explain(&response, why, sizeof why);
-    if (response.status == 404)
+    char why[QUERY_WHY_MAX];
+    json_t *root;
+    const int status = query_json(args, method, path, &root, why);
+    if (status == EXIT_NOT_FOUND)
         add_finding(report, kind, "unsupported", json_string("not compared, because the node's version is too old"));
-    else if (root == NULL)
+    else if (status != 0)
         add_finding(report, kind, "not_compared", json_string(why));
-    response_free(&response);
-    client_close(client);
     return root;
 }
 

@@ -12,13 +12,7 @@ static int send_to(member_t *member, client_t *client, const char *method, const
     response_free(response);
     if (member->timeout_ms != 0)
         client_set_timeout(client, member->timeout_ms);
-    const int err =
-        client_request(client, method, path, strcmp(method, "GET") == 0 ? NULL : "", 0, NULL, NULL, response);
-    if (err == 0)
-        return response->status == 200 ? 0 : client_explain(response, member->why, sizeof member->why);
-    (void)snprintf(member->why, sizeof member->why, "cannot reach %s: %s", client_url(client),
-                   *client_message(client) != 0 ? client_message(client) : cake_strerror(err));
-    return EXIT_UNREACHABLE;
+    return query_send(client, method, path, response, member->why);
 }
 
 static int request_by_relay(member_t *member, const char *method, const char *path, response_t *response)

@@ -7,14 +7,14 @@
 #ifndef DATACAKE_APP_CLIENT_MEMBERS_H
 #define DATACAKE_APP_CLIENT_MEMBERS_H
 
-#include "client/client.h"
+#include "client/query.h"
 
 typedef struct member {
     const args_t *args;
     const json_t *known; /* This is the response to GET /status of the node of --http. */
     const json_t *entry; /* This is one of the members in that response. */
     uint64_t timeout_ms; /* The value 0 selects the timeout of the command. */
-    char why[512];       /* member_request explains its failure here. */
+    char why[QUERY_WHY_MAX]; /* member_request explains its failure here. */
 } member_t;
 
 /* Sends a request without a body. Returns 0 and stores the response, which has status 200, or returns an exit status.

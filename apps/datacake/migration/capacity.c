@@ -38,6 +38,17 @@ int capacity_read_disk(const args_t *args, uint64_t *free_bytes)
     return status;
 }
 
+bool capacity_read_memory(target_t *target, unsigned db, memory_use_t *out)
+{
+    if (!target_select(target, db) || !link_call(&target->link, WORDS(WORD("INFO"), WORD("memory"))))
+        return false;
+    const redisReply *info = target->link.reply;
+    *out = (memory_use_t){.used = strtoull(info_field(info, "used_memory"), NULL, 10),
+                          .limit = strtoull(info_field(info, "maxmemory"), NULL, 10),
+                          .machine = strtoull(info_field(info, "total_system_memory"), NULL, 10)};
+    return true;
+}
+
 static uint64_t likely_bytes(const data_size_t *size)
 {
     return size->bytes + size->keys * KEY_OVERHEAD + size->elements * ITEM_OVERHEAD;
@@ -59,18 +70,15 @@ static bool check_limit(const capacity_t *capacity, uint64_t least, uint64_t lik
 /* The consistent databases share one limit, and the other databases share another. */
 static bool check_memory(const capacity_t *capacity, const data_size_t *size, bool is_consistent)
 {
-    target_t *target = capacity->target;
+    memory_use_t memory;
     if (size->keys == 0)
         return true;
-    if (!target_select(target, target_first_db(target, is_consistent)) ||
-        !link_call(&target->link, WORDS(WORD("INFO"), WORD("memory"))))
+    if (!capacity_read_memory(capacity->target, target_first_db(capacity->target, is_consistent), &memory))
         return false;
-    const uint64_t limit = strtoull(info_field(target->link.reply, "maxmemory"), NULL, 10);
-    const uint64_t machine = strtoull(info_field(target->link.reply, "total_system_memory"), NULL, 10);
-    return (limit == 0 ||
-            check_limit(capacity, size->bytes, likely_bytes(size), limit, "memory (maxmemory)", RAISE_MEMORY_LIMIT)) &&
-           (machine == 0 || !is_consistent ||
-            check_limit(capacity, size->bytes, likely_bytes(size), machine, "memory", "use larger machines"));
+    return (memory.limit == 0 ||
+            check_limit(capacity, size->bytes, likely_bytes(size), memory.limit, "memory (maxmemory)", RAISE_MEMORY_LIMIT)) &&
+           (memory.machine == 0 || !is_consistent ||
+            check_limit(capacity, size->bytes, likely_bytes(size), memory.machine, "memory", "use larger machines"));
 }
 
 bool capacity_check(target_t *target, const snapshot_t *snapshot, uint64_t disk_free_bytes,

@@ -2,7 +2,8 @@
  * document, a counter and each type of collection have separate names, so each type is probed in its own listing. */
 #include "migration/destination.h"
 
-#include "common/json_fields.h"
+#include "client/ask.h"
+#include "client/query.h"
 #include "common/lines.h"
 #include "migration/register_copy.h"
 #include "redis_client/problem.h"
@@ -157,20 +158,11 @@ static int probe_batch(destination_t *destination)
 
 static int read_value_limit(keyspace_t *keyspace)
 {
-    response_t response;
+    json_t *root;
     uint64_t mib = 0;
-    text_clear(&keyspace->path);
-    text_add(&keyspace->path, "/cluster/settings");
-    const int status = request(keyspace, "GET", &TEXT_INIT(0), &response);
-    json_t *root = status != 0 ? NULL : json_loadb(response.body.data, response.body.len, 0, NULL);
-    const json_t *settings = json_object_get(root, "settings");
-    for (size_t i = 0; i < json_array_size(settings); i++) {
-        const json_t *setting = json_array_get(settings, i);
-        if (strcmp(text_of(setting, "name"), "max-value-mib") == 0)
-            (void)args_read_number("-mib", text_of(setting, "value"), 1, UINT32_MAX, &mib);
-    }
+    const int status = fetch_json(keyspace->base.args, "GET", "/cluster/settings", &root);
+    (void)args_read_number("-mib", text_of(query_find_setting(root, "max-value-mib"), "value"), 1, UINT32_MAX, &mib);
     json_decref(root);
-    response_free(&response);
     keyspace->value_max = mib << 20;
     return status != 0 || mib != 0 ? status
                                    : fail(keyspace->base.args, EXIT_OTHER, "the node has not reported max-value-mib");

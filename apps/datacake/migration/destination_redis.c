@@ -3,6 +3,7 @@
 
 #include "common/clock.h"
 #include "migration/address.h"
+#include "migration/capacity.h"
 #include "migration/loader.h"
 
 #include <stdlib.h>
@@ -121,12 +122,10 @@ static int load_batch(database_t *database, bool writes)
 
 static bool read_room(database_t *database)
 {
-    target_t *target = database->loader.target;
-    if (!target_select(target, database->db) || !link_call(&target->link, WORDS(WORD("INFO"), WORD("memory"))))
+    memory_use_t memory;
+    if (!capacity_read_memory(database->loader.target, database->db, &memory))
         return false;
-    const uint64_t limit = strtoull(info_field(target->link.reply, "maxmemory"), NULL, 10);
-    const uint64_t used = strtoull(info_field(target->link.reply, "used_memory"), NULL, 10);
-    database->room_bytes = limit == 0 ? UINT64_MAX : limit > used ? limit - used : 0;
+    database->room_bytes = memory.limit == 0 ? UINT64_MAX : memory.limit > memory.used ? memory.limit - memory.used : 0;
     database->knows_room = true;
     return true;
 }
