@@ -138,8 +138,8 @@ def test_only_an_admin_can_back_up_over_tls(cluster: Cluster) -> None:
     refused(back_up(node, target), 5, "authentication failed")
     refused(back_up(node, target, "--http-user=shop", f"--http-password={password}"), 5, "admin")
     assert_no_backup(target)
-    assert b"1 keyspaces, 1 documents" in back_up(node, target, f"--http-token={token}").out
-    assert b"1 keyspaces, 1 documents" in verify(target).out
+    assert b"1 keyspace, 1 document," in back_up(node, target, f"--http-token={token}").out
+    assert b"1 keyspace, 1 document," in verify(target).out
     refused(back_up(node, target, f"--http-token={token}"), 2, "already exists")
 
 
@@ -166,7 +166,7 @@ def test_a_restore_writes_nothing_into_the_backup(cluster: Cluster) -> None:
     assert back_up(node, backup).status == 0
     for path in backup.rglob("*"):
         os.utime(path, (0, 0))
-    assert b"1 documents" in run("restore", "--data-dir", cluster.dir / "restored", backup).out
+    assert b"1 document," in run("restore", "--data-dir", cluster.dir / "restored", backup).out
     assert [path for path in backup.rglob("*") if path.stat().st_mtime != 0] == []
 
 

@@ -86,7 +86,7 @@ def test_a_sharded_keyspace_moves_from_four_nodes_to_two(cluster):
     write(first, "DELETE", "/kv/old")
     wait_for("the copy", lambda: read(third, "new") == expected)
 
-    assert "1 sharded keyspaces" in succeed(first.run("backup", backup))
+    assert "1 sharded keyspace " in succeed(first.run("backup", backup))
     refused(run("backup", "--data-dir", first.dir / "data", cluster.dir / "local"), 5, "has sharded keyspaces")
     check_damage(cluster, backup)
     fourth.stop()

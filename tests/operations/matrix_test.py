@@ -113,12 +113,12 @@ def can_restore_keys(kind, _):
     expected = kind.read()
     restore = ("restore", backup, *kind.part, "--match", "key:1*")
     plan = succeed(kind.node.run(*restore, "--dry-run"))
-    assert re.fullmatch(r"create key:1\n.*: 1 keys to create, 2 existing keys to keep\n", plan), plan
+    assert re.fullmatch(r"create key:1\n.*: 1 key to create, 2 existing keys to keep\n", plan), plan
     assert kind.read() == expected
-    assert "restored 1 keys, and kept 2" in succeed(kind.node.run(*restore))
+    assert "restored 1 key, and kept 2" in succeed(kind.node.run(*restore))
     assert kind.read() == expected | {"key:1": "old"}
     slot = binascii.crc_hqx(b"key:2", 0) % 16384
-    assert "restored 1 keys\n" in succeed(kind.node.run("restore", backup, *kind.part, "--lost", f"0, {slot}-{slot}"))
+    assert "restored 1 key\n" in succeed(kind.node.run("restore", backup, *kind.part, "--lost", f"0, {slot}-{slot}"))
     assert "replace key:10\n" in succeed(kind.node.run("restore", backup, *kind.part, "--replace"))
     return kind.read() == SAVED | {"new": "newer"}
 

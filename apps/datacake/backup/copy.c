@@ -4,6 +4,7 @@
 #include "backup/archive.h"
 #include "client/ask.h"
 #include "client/members.h"
+#include "common/phrase.h"
 #include "common/progress.h"
 
 #include <stdio.h>
@@ -143,11 +144,16 @@ int restore_keyspaces(const draft_job_t *job, bool is_optional)
         status = cake__chunks_finish(&sink, &info);
     if (status != 0)
         return status;
-    printf("loaded %lld sharded keyspaces with %lld records from %s", (long long)loading.keyspaces,
-           (long long)loading.records, job->draft.from);
+    printf("loaded %s with %s from %s", phrase_count(loading.keyspaces, "sharded keyspace").text,
+           phrase_count(loading.records, "record").text, job->draft.from);
     if ((uint64_t)loading.keyspaces < info.sharded_keyspaces)
         printf(", and skipped %llu that the cluster already serves",
                (unsigned long long)info.sharded_keyspaces - (unsigned long long)loading.keyspaces);
     putchar('\n');
+    fflush(stdout);
+    if (loading.keyspaces == 0 && !is_optional)
+        fail(job->args, 0,
+             "nothing was loaded, and the cluster may have the data of another backup; to use this backup, restore it "
+             "with --new-cluster, or restore its keys with --db or --keyspace");
     return 0;
 }

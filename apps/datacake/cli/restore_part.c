@@ -9,6 +9,7 @@
 #include "backup/source.h"
 #include "client/ask.h"
 #include "common/lines.h"
+#include "common/phrase.h"
 #include "common/progress.h"
 #include "migration/register_copy.h"
 
@@ -181,9 +182,9 @@ static int print_plan(const restore_t *restore, const cake__backup_info_t *info)
                     contents->pattern != NULL || args_has(args, "lost") ? " that matches" : "");
     if (writes > SHOWN_MAX && !args_has(args, "dry-run"))
         printf("and %llu more, which --dry-run lists\n", writes - SHOWN_MAX);
-    printf("%s from the backup%s%s: %llu keys to create, %llu existing keys to %s\n",
-           describe(contents, restore->target, title), info->created[0] != 0 ? " of " : "", info->created, missing,
-           existing, restore->destination->replaces ? "replace" : "keep");
+    printf("%s from the backup%s%s: %s to create, %s to %s\n", describe(contents, restore->target, title),
+           info->created[0] != 0 ? " of " : "", info->created, phrase_count((int64_t)missing, "key").text,
+           phrase_count((int64_t)existing, "existing key").text, restore->destination->replaces ? "replace" : "keep");
     if (fflush(stdout) != 0)
         return fail(args, EXIT_OTHER, "cannot write to standard output; nothing was changed");
     return 0;
@@ -199,13 +200,13 @@ static int restore_keys(restore_t *restore, const cake__backup_info_t *info)
         return status;
     if (count_writes(restore) > 0 && (status = run_pass(restore, &restore->contents, true)) != 0)
         return fail(args, status,
-                    "stopped after %llu keys; run the command again, and restore any incomplete key with --replace",
-                    (unsigned long long)(count_writes(restore) - restore->destination->overtaken));
+                    "stopped after %s; run the command again, and restore any incomplete key with --replace",
+                    phrase_count((int64_t)(count_writes(restore) - restore->destination->overtaken), "key").text);
     const uint64_t written = count_writes(restore) - restore->destination->overtaken;
-    printf("restored %llu keys", (unsigned long long)written);
-    if (written < restore->missing + restore->existing)
-        printf(", and kept %llu that exist; --replace overwrites them",
-               (unsigned long long)(restore->missing + restore->existing - written));
+    const uint64_t kept = restore->missing + restore->existing - written;
+    printf("restored %s", phrase_count((int64_t)written, "key").text);
+    if (kept > 0)
+        printf(", and kept %s; --replace overwrites existing keys", phrase_count((int64_t)kept, "key").text);
     putchar('\n');
     return 0;
 }

@@ -11,9 +11,9 @@
 
 typedef struct member {
     const args_t *args;
-    const json_t *known; /* This is the response to GET /status of the node of --http. */
-    const json_t *entry; /* This is one of the members in that response. */
-    uint64_t timeout_ms; /* The value 0 selects the timeout of the command. */
+    const json_t *known;     /* This is the response to GET /status of the node of --http. */
+    const json_t *entry;     /* This is one of the members in that response. */
+    uint64_t timeout_ms;     /* The value 0 selects the timeout of the command. */
     char why[QUERY_WHY_MAX]; /* member_request explains its failure here. */
 } member_t;
 

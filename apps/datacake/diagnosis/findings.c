@@ -46,13 +46,6 @@ phrase_t phrase_bytes(int64_t bytes)
     return phrase;
 }
 
-phrase_t phrase_count(int64_t count, const char *noun)
-{
-    phrase_t phrase;
-    snprintf(phrase.text, sizeof phrase.text, "%" PRId64 " %s%s", count, noun, count == 1 ? "" : "s");
-    return phrase;
-}
-
 const char *severity_name(cake_severity_t severity)
 {
     static const char *const names[SEVERITY_COUNT] = {"critical", "warning", "advice"};

@@ -2,6 +2,7 @@
 #ifndef DATACAKE_APP_FINDINGS_H
 #define DATACAKE_APP_FINDINGS_H
 
+#include "common/phrase.h"
 #include "common/text.h"
 
 #include <datacake/health.h>
@@ -23,11 +24,6 @@ typedef struct node_set {
     size_t count;
 } node_set_t;
 
-/* A function that returns this struct can be called in the arguments of findings_add. */
-typedef struct phrase {
-    char text[96];
-} phrase_t;
-
 void node_set_add(node_set_t *set, uint16_t id);
 node_set_t node_set_of(uint16_t id);
 
@@ -35,8 +31,6 @@ node_set_t node_set_of(uint16_t id);
 phrase_t phrase_nodes(const node_set_t *set);
 /* Returns a size such as "1.5 GiB". */
 phrase_t phrase_bytes(int64_t bytes);
-/* Returns a count with its noun, such as "1 day" or "3 days". */
-phrase_t phrase_count(int64_t count, const char *noun);
 
 const char *severity_name(cake_severity_t severity);
 

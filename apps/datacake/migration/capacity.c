@@ -75,8 +75,8 @@ static bool check_memory(const capacity_t *capacity, const data_size_t *size, bo
         return true;
     if (!capacity_read_memory(capacity->target, target_first_db(capacity->target, is_consistent), &memory))
         return false;
-    return (memory.limit == 0 ||
-            check_limit(capacity, size->bytes, likely_bytes(size), memory.limit, "memory (maxmemory)", RAISE_MEMORY_LIMIT)) &&
+    return (memory.limit == 0 || check_limit(capacity, size->bytes, likely_bytes(size), memory.limit,
+                                             "memory (maxmemory)", RAISE_MEMORY_LIMIT)) &&
            (memory.machine == 0 || !is_consistent ||
             check_limit(capacity, size->bytes, likely_bytes(size), memory.machine, "memory", "use larger machines"));
 }

@@ -89,7 +89,7 @@ class Interchange(unittest.TestCase):
                 with server(root / "first", storage) as url:
                     self.check_on_server(url)
 
-                self.assertIn("1 sharded keyspaces", run("backup", "--verify", root / "by-python"))
+                self.assertIn("1 sharded keyspace ", run("backup", "--verify", root / "by-python"))
                 run("restore", root / "by-python", "--new-cluster", "--data-dir", root / "second")
                 self.assertIn("database 0 was consistent",
                               run(*SERVE, f"--data-dir={root / 'second'}", f"--storage={storage}", status=2))
