@@ -31,6 +31,7 @@ typedef struct cake__verifying {
     uint64_t epoch;                  /* The peers of a shard were chosen in this epoch. */
     bool has_all;                    /* no replica was left out so far (cake__verify_note_absent) */
     bool has_forgotten;              /* a former one is, and may come back */
+    uint64_t extra_ns;               /* The extra tries to compare busy keyspaces have taken this long. */
     cake__buf_t own;                 /* key and value of a row of this node */
     /* The last copy that was written again in this keyspace, and what it had to be above. They have old stamps, and the
      * stamps of an actor rise with its seqs: so they get actors of their own. 0: none yet. */

@@ -21,6 +21,8 @@
 #include "store/verifying/verify.h"
 
 #define TRIES_MAX         5u     /* to find both with equal contexts; a sync in between */
+#define EXTRA_TRIES_MAX   50u    /* A comparison may try this much more often to find a gap between writes. */
+#define EXTRA_MS          10000u /* The extra tries of one verification take at most this long together. */
 #define RECORDS_PER_RANGE 64u    /* about, in the finest */
 #define DIFFERENCES_MAX   65536u /* of one keyspace and replica; more are found by the next call */
 #define SENT_TIMEOUT_MS   1000u
@@ -599,6 +601,12 @@ static bool is_worth_a_try(int err)
     return err == CAKE_EBUSY || err == CAKE_ENOTFOUND; /* it has not got the keyspace yet */
 }
 
+static bool has_try_left(const cake__verifying_t *verifying, uint32_t tries)
+{
+    return tries < TRIES_MAX ||
+           (tries < TRIES_MAX + EXTRA_TRIES_MAX && verifying->extra_ns < EXTRA_MS * CAKE_NS_PER_MS);
+}
+
 /* cake__sync_once does not wait for shards. */
 static int catch_up(const cake__verifying_t *verifying, uint16_t node_id)
 {
@@ -610,7 +618,8 @@ int cake__verify_peers(cake__verifying_t *verifying)
     verifying->renewed = (cake_dot_t){0};
     for (size_t i = 0; i < verifying->peer_count; i++) {
         int err = CAKE_EBUSY;
-        for (uint32_t tries = 0; is_worth_a_try(err) && tries < TRIES_MAX; tries++) {
+        for (uint32_t tries = 0; is_worth_a_try(err) && has_try_left(verifying, tries); tries++) {
+            const uint64_t began_ns = cake__now_ns(verifying->store->env);
             /* What was healed with the replica before has to reach this one first, and what was written just now. While
              * writes go on there is always something on its way: so most keyspaces do not wait for it. */
             bool waits = tries > 0 || verifying->renewed.actor != 0;
@@ -620,6 +629,7 @@ int cake__verify_peers(cake__verifying_t *verifying)
             if (sent == CAKE_ECLOSED)
                 return sent;
             err = compare_with(verifying, verifying->peers[i]);
+            verifying->extra_ns += tries < TRIES_MAX ? 0 : cake__now_ns(verifying->store->env) - began_ns;
         }
         if (err == CAKE_ECLOSED || err == CAKE_ENOMEM)
             return err;
