@@ -3,10 +3,16 @@
 #include "cli/verify_replicated.h"
 #include "client/ask.h"
 #include "client/members.h"
+#include "common/clock.h"
 #include "common/lines.h"
+#include "common/phrase.h"
 
 #include <stdio.h>
 #include <string.h>
+#include <time.h>
+
+#define WRITE_WAIT_MS 3000u /* A write that is on its way changes a fingerprint within this time. */
+#define POLL_NS       50000000
 
 static const flag_t cluster_flags[] = {
     {"json", NULL, "Prints the node's JSON response."},
@@ -155,60 +161,117 @@ static void name_damage(const json_t *verified)
     }
 }
 
-/* 0: nothing is left to be done. */
+static long long count_damage(const json_t *verified)
+{
+    return number_of(verified, "missing") + number_of(verified, "strange") + number_of(verified, "wrong") +
+           number_of(verified, "different");
+}
+
+/* Returns 0 if nothing is left to be done. */
 static int judge_damage(const args_t *args, const json_t *verified)
 {
     if (number_of(verified, "damaged") > 0)
         return fail(args, EXIT_OTHER,
-                    "the node's storage is damaged; stop the node, move its data directory aside, and restart it with "
-                    "the same node ID so that it copies the data from the other nodes");
-    long long found = number_of(verified, "missing") + number_of(verified, "strange") + number_of(verified, "wrong") +
-                      number_of(verified, "different");
-    if (found > number_of(verified, "healed"))
-        return fail(args, EXIT_OTHER, "%lld documents are damaged and could not be repaired",
-                    found - number_of(verified, "healed"));
+                    "the node's storage is damaged; if other nodes have replicas of all its data, stop the node, move "
+                    "its data directory aside, and restart it with the same node ID; otherwise, restore a backup");
+    const long long unrepaired = count_damage(verified) - number_of(verified, "healed");
+    if (unrepaired > 0)
+        return fail(args, EXIT_OTHER,
+                    "%s could not be repaired; start any replica that is down and run the command again, or restore "
+                    "the listed keys from a backup",
+                    phrase_count(unrepaired, "damaged document").text);
     if (number_of(verified, "not_compared") > 0)
         return fail(args, EXIT_OTHER,
-                    "%lld keyspace comparisons with other nodes could not be completed; run the command again",
-                    number_of(verified, "not_compared"));
+                    "%s with other nodes could not be completed; run the command again when all nodes are up and there "
+                    "are fewer writes",
+                    phrase_count(number_of(verified, "not_compared"), "keyspace comparison").text);
     return 0;
 }
 
 typedef struct tally {
     const args_t *args;
+    const json_t *known;
     const char *fingerprint;
-    unsigned equal, different, silent;
+    bool is_confirmed;    /* The verification has compared all keyspaces with all live replicas, and found no damage. */
+    uint64_t deadline_ms; /* The search for writes ends at this time. */
+    bool has_writes;      /* A write has arrived since the verification. */
+    unsigned different, silent;
 } tally_t;
 
-static void compare_member(const json_t *entry, const json_t *known, tally_t *tally)
+static bool may_respond(const json_t *member)
 {
-    member_t member = {.args = tally->args, .known = known, .entry = entry, .timeout_ms = CLIENT_TIMEOUT_MS};
-    response_t response = {0};
-    json_t *root = NULL;
-    const char *state = text_of(entry, "status");
-    bool may_answer = strcmp(state, "alive") == 0 || strcmp(state, "suspect") == 0;
-    const bool is_server = is_so(entry, "self") || json_object_get(entry, "http") != NULL;
-    if (!(may_answer && is_server) && !is_peer_replica(json_object_get(known, "peers"), number_of(entry, "id")))
-        return; /* The node was removed, or is a program without a store. */
-    bool is_there = may_answer && member_request(&member, "GET", "/status", &response) == 0;
-    if (is_there)
-        root = json_loadb(response.body.data, response.body.len, JSON_ALLOW_NUL, NULL);
-    const json_t *store = json_object_get(root, "store");
-    bool is_equal = is_there && strcmp(text_of(store, "fingerprint"), tally->fingerprint) == 0;
-    if (!is_there)
-        tally->silent++;
-    else if (is_equal)
-        tally->equal++;
-    else
-        tally->different++;
-    const char *why = may_answer ? member.why : state;
-    printf("node %-6lld %10lld documents  %-16s  %s\n", number_of(entry, "id"), number_of(store, "live"),
-           text_of(store, "fingerprint"),
-           !is_there  ? why
-           : is_equal ? "equal"
-                      : "different");
-    json_decref(root);
+    return strcmp(text_of(member, "status"), "alive") == 0 || strcmp(text_of(member, "status"), "suspect") == 0;
+}
+
+static bool confirms_replicas(const json_t *verified, const json_t *known)
+{
+    const json_t *member;
+    size_t i;
+    long long live = 0;
+    json_array_foreach(json_object_get(known, "members"), i, member)
+    {
+        live += may_respond(member) && is_peer_replica(json_object_get(known, "peers"), number_of(member, "id"));
+    }
+    return count_damage(verified) == 0 && number_of(verified, "not_compared") == 0 &&
+           number_of(verified, "replicas") >= live;
+}
+
+/* Returns the status of a node, which the caller releases, or NULL. */
+static json_t *read_status(member_t *member)
+{
+    response_t response;
+    json_t *root = member_request(member, "GET", "/status", &response) != 0
+                       ? NULL
+                       : json_loadb(response.body.data, response.body.len, JSON_ALLOW_NUL, NULL);
     response_free(&response);
+    return root;
+}
+
+static bool has_changed(member_t *member, const char *fingerprint)
+{
+    json_t *root = read_status(member);
+    const bool has = root != NULL && strcmp(text_of(json_object_get(root, "store"), "fingerprint"), fingerprint) != 0;
+    json_decref(root);
+    return has;
+}
+
+/* The nodes report their fingerprints at different times. If a write explains why a member's fingerprint differs, that
+ * write changes the fingerprint of the member or of the verified node. */
+static bool find_writes(tally_t *tally, member_t *member, const char *fingerprint)
+{
+    member_t self = members_find_self(tally->args, tally->known);
+    self.timeout_ms = member->timeout_ms;
+    while (!tally->has_writes) {
+        tally->has_writes = has_changed(&self, tally->fingerprint) || has_changed(member, fingerprint);
+        if (tally->has_writes || monotonic_ms() >= tally->deadline_ms)
+            break;
+        nanosleep(&(struct timespec){.tv_nsec = POLL_NS}, NULL);
+    }
+    return tally->has_writes;
+}
+
+static void compare_member(const json_t *entry, tally_t *tally)
+{
+    member_t member = {.args = tally->args, .known = tally->known, .entry = entry, .timeout_ms = CLIENT_TIMEOUT_MS};
+    const bool is_server = is_so(entry, "self") || json_object_get(entry, "http") != NULL;
+    if (!(may_respond(entry) && is_server) &&
+        !is_peer_replica(json_object_get(tally->known, "peers"), number_of(entry, "id")))
+        return; /* The node was removed, or is a program without a store. */
+    json_t *root = may_respond(entry) ? read_status(&member) : NULL;
+    const json_t *store = json_object_get(root, "store");
+    const char *fingerprint = text_of(store, "fingerprint");
+    const bool is_same = strcmp(fingerprint, tally->fingerprint) == 0;
+    const bool is_changing = root != NULL && !is_same && find_writes(tally, &member, fingerprint);
+    const bool is_equal = is_same || (is_changing && tally->is_confirmed);
+    tally->silent += root == NULL;
+    tally->different += root != NULL && !is_equal;
+    const char *why = may_respond(entry) ? member.why : text_of(entry, "status");
+    printf("node %-6lld %10lld documents  %-16s  %s\n", number_of(entry, "id"), number_of(store, "live"), fingerprint,
+           root == NULL  ? why
+           : is_equal    ? "equal"
+           : is_changing ? "changing"
+                         : "different");
+    json_decref(root);
 }
 
 /* Prints the result of another node, and returns 0 if nothing is left to be done there. */
@@ -246,7 +309,7 @@ static int verify_self(const args_t *args, const json_t *known, json_t **verifie
         (void)fail(args, status, "%s", self.why);
     else if ((*verified = json_loadb(response.body.data, response.body.len, JSON_ALLOW_NUL, NULL)) == NULL)
         status = fail(args, EXIT_OTHER, "the node's response is not valid JSON");
-    else if (json_object_set_new(*verified, "other_data", verify_replicated(args)) != 0)
+    else if (json_object_set_new(*verified, "other_data", verify_replicated(args, known)) != 0)
         status = fail(args, EXIT_OTHER, "out of memory");
     else if (args_has(args, "json") && json_dumpf(*verified, stdout, JSON_COMPACT) == 0)
         putchar('\n');
@@ -281,16 +344,24 @@ static int run_verify(const args_t *args)
         return damage;
     }
     status = members_read(args, &known); /* The members may have changed during the verification. */
-    tally_t tally = {.args = args, .fingerprint = text_of(verified, "fingerprint")};
-    json_array_foreach(json_object_get(known, "members"), i, member) compare_member(member, known, &tally);
+    tally_t tally = {.args = args,
+                     .known = known,
+                     .fingerprint = text_of(verified, "fingerprint"),
+                     .is_confirmed = confirms_replicas(verified, known),
+                     .deadline_ms = monotonic_ms() + WRITE_WAIT_MS};
+    json_array_foreach(json_object_get(known, "members"), i, member) compare_member(member, &tally);
+    if (tally.has_writes)
+        puts("the counts and the fingerprints include writes that arrived after the comparison");
     verify_replicated_print(other_data);
-    if (status == 0 && tally.different > 0)
-        status = fail(args, EXIT_OTHER,
-                      "data differs on %u of the nodes, possibly because writes are in progress; run the command "
-                      "again, and check the logs of those nodes if they still differ",
-                      tally.different);
     if (status == 0 && tally.silent > 0)
-        status = fail(args, EXIT_OTHER, "%u of the nodes could not be queried", tally.silent);
+        status =
+            fail(args, EXIT_OTHER,
+                 "%u of the nodes could not be queried; start them, or remove them with datacake forget", tally.silent);
+    if (status == 0 && damage == 0 && tally.different > 0)
+        status = fail(args, EXIT_OTHER,
+                      "data differs on %u of the nodes; run the command again, and check the logs of those nodes if "
+                      "they still differ",
+                      tally.different);
     status = status != 0 ? status : damage != 0 ? damage : verify_replicated_judge(args, other_data);
     json_decref(known);
     json_decref(verified);

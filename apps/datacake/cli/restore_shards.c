@@ -13,10 +13,10 @@
 #include "client/ask.h"
 #include "client/query.h"
 #include "common/clock.h"
+#include "common/phrase.h"
 #include "resp/modes/consistent/leader/for_server.h"
 
 #include <stdio.h>
-#include <stdlib.h>
 #include <time.h>
 
 #define SPREAD_WAIT_MS 300000u
@@ -25,20 +25,13 @@
 
 /* ---- Waiting for the shards -------------------------------------------------------------------------------------- */
 
-/* The name of a shard's group ends with the number of the shard. */
 static bool has_arrived(const json_t *shard, const json_t *groups)
 {
-    for (size_t i = 0; i < json_array_size(groups); i++) {
-        const json_t *group = json_array_get(groups, i), *members = json_object_get(group, "members");
-        const char *dot = strrchr(text_of(group, "name"), '.');
-        if (dot == NULL || strtoll(dot + 1, NULL, 10) != number_of(shard, "number"))
-            continue;
-        bool are_planned = json_array_size(members) > 0;
-        for (size_t k = 0; k < json_array_size(members); k++)
-            are_planned &= lists_number(shard, "replicas", number_of(json_array_get(members, k), "id"));
-        return are_planned;
-    }
-    return false;
+    const json_t *members = json_object_get(query_find_shard_group(groups, shard), "members");
+    bool are_planned = json_array_size(members) > 0;
+    for (size_t i = 0; i < json_array_size(members); i++)
+        are_planned &= lists_number(shard, "replicas", number_of(json_array_get(members, i), "id"));
+    return are_planned;
 }
 
 static bool has_spread(const json_t *layout, const json_t *groups)
@@ -132,8 +125,8 @@ static int load_contents(contents_t *contents)
     status = status != 0 ? status : change_fences(job->args, "finish", fence, &finished_dbs);
     status = status != 0 ? status : load_each(contents, dbs, 0, &keys);
     if (status == 0)
-        printf("loaded %d sharded databases with %llu keys from %s\n", __builtin_popcount(dbs),
-               (unsigned long long)keys, job->draft.from);
+        printf("loaded %s with %s from %s\n", phrase_count(__builtin_popcount(dbs), "sharded database").text,
+               phrase_count((int64_t)keys, "key").text, job->draft.from);
     return status;
 }
 
@@ -172,7 +165,8 @@ int restore_shards_run(const args_t *args)
         return status;
     if ((status = query_waiting_dbs(args, &dbs, why)) != 0)
         return fail(args, status, "%s%s", why,
-                    status == EXIT_UNREACHABLE ? "; check that the node is running and that --http is its address" : "");
+                    status == EXIT_UNREACHABLE ? "; check that the node is running and that --http is its address"
+                                               : "");
     status = dbs != 0 ? load_databases(job) : 0;
     return status != 0 ? status : job_exit_status(restore_keyspaces(&job, dbs != 0));
 }

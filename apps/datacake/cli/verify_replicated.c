@@ -7,7 +7,7 @@
 
 #include "client/query.h"
 #include "common/clock.h"
-#include "diagnosis/findings.h"
+#include "common/phrase.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -23,6 +23,8 @@ typedef enum { KIND_DATABASES, KIND_SHARDS, KIND_PROGRAMS, KIND_COUNT } group_ki
 static const char *const kind_names[KIND_COUNT] = {"consistent databases", "sharded databases", "groups of programs"};
 
 typedef struct {
+    const json_t *known; /* This is the response to GET /status. */
+    json_t *layout;      /* This is the response to GET /cluster/shards, or NULL. */
     json_t *findings;
     bool has_failed; /* A finding is missing, because memory is short. */
     bool is_pending; /* Waiting may remove a finding. */
@@ -75,22 +77,30 @@ static long long find_target(json_t *targets, const json_t *group)
     return index;
 }
 
-static const json_t *find_replica(const json_t *group, long long node_id)
+/* Returns the element of a list that has this "id", or NULL. */
+static const json_t *find_node(const json_t *list, long long node_id)
 {
-    const json_t *replica;
+    const json_t *entry;
     size_t i;
-    json_array_foreach(json_object_get(group, "replicas"), i, replica)
+    json_array_foreach(list, i, entry)
     {
-        if (number_of(replica, "id") == node_id)
-            return replica;
+        if (number_of(entry, "id") == node_id)
+            return entry;
     }
     return NULL;
+}
+
+/* Version 0.3.0, the first with groups, neither writes nor checks checksums. */
+static bool lacks_checksums(const report_t *report, long long node_id)
+{
+    const json_t *member = find_node(json_object_get(report->known, "members"), node_id);
+    return strncmp(text_of(member, "version"), "0.3.", 4) == 0;
 }
 
 static void check_member(report_t *report, const json_t *group, const json_t *member, long long target)
 {
     const long long id = number_of(member, "id");
-    const json_t *replica = find_replica(group, id);
+    const json_t *replica = find_node(json_object_get(group, "replicas"), id);
     const bool differs = strcmp(text_of(replica, "error"), cake_err_name(CAKE_ECONFLICT)) == 0;
     const char *why = NULL;
     if (replica == NULL)
@@ -99,6 +109,10 @@ static void check_member(report_t *report, const json_t *group, const json_t *me
         why = text_of(replica, "why");
     else if (number_of(replica, "applied_index") < target)
         why = "The replica has not caught up.";
+    if (why == NULL && lacks_checksums(report, id))
+        add_finding(report, kind_names[kind_of(group)], "unsupported",
+                    json_sprintf("%s was not compared on node %lld, because version 0.3.0 has no checksums",
+                                 text_of(group, "name"), id));
     if (why == NULL)
         return;
     report->is_pending |= !differs && is_so(member, "reachable");
@@ -121,11 +135,28 @@ static void check_group(report_t *report, json_t *targets, const json_t *group)
     json_array_foreach(json_object_get(group, "members"), i, member) check_member(report, group, member, target);
 }
 
+/* The listing omits a shard whose nodes are all down. Returns the number of such shards. */
+static long long check_unlisted_shards(report_t *report, const json_t *groups)
+{
+    const json_t *shards = json_object_get(report->layout, "shards");
+    long long count = 0;
+    for (size_t i = 1; i < json_array_size(shards); i++) {
+        const json_t *shard = json_array_get(shards, i);
+        if (number_of(shard, "buckets") == 0 || query_find_shard_group(groups, shard) != NULL)
+            continue;
+        add_finding(report, kind_names[KIND_SHARDS], "not_compared",
+                    json_sprintf("shard %lld was not compared, because none of its replicas has responded",
+                                 number_of(shard, "number")));
+        count++;
+    }
+    return count;
+}
+
 static void check_kind(report_t *report, json_t *targets, const json_t *groups, group_kind_t kind)
 {
     const json_t *group;
     size_t i;
-    long long count = 0, equal = 0;
+    long long count = kind == KIND_SHARDS && groups != NULL ? check_unlisted_shards(report, groups) : 0, equal = 0;
     json_array_foreach(groups, i, group)
     {
         const size_t earlier = json_array_size(report->findings);
@@ -160,20 +191,73 @@ static void check_groups(const args_t *args, report_t *report, json_t *targets)
     json_decref(listing);
 }
 
+/* ---- Shards that serve no data ----------------------------------------------------------------------------------- */
+
+/* A node before version 0.4.0 lacks the route, and has no shards. */
+static void read_layout(const args_t *args, report_t *report)
+{
+    char why[QUERY_WHY_MAX];
+    json_decref(report->layout);
+    const int status = query_json(args, "GET", "/cluster/shards", &report->layout, why);
+    if (status != 0 && status != EXIT_NOT_FOUND)
+        add_finding(report, "shards", "not_compared", json_string(why));
+}
+
+static void check_keyspace(report_t *report, const json_t *keyspace)
+{
+    const json_t *shard;
+    size_t i;
+    long long loading = 0, unavailable = 0;
+    json_array_foreach(json_object_get(keyspace, "shards"), i, shard)
+    {
+        const char *state = text_of(shard, "state");
+        loading += strcmp(state, "loading") == 0;
+        unavailable += strcmp(state, "unavailable") == 0 || strcmp(state, "lost") == 0;
+    }
+    if (loading > 0)
+        add_finding(report, "sharded keyspaces", "not_loaded",
+                    json_sprintf("keyspace %s is not loaded yet", text_of(keyspace, "name")));
+    if (unavailable > 0)
+        add_finding(report, "sharded keyspaces", "not_compared",
+                    json_sprintf("keyspace %s has %s without a majority of the replicas", text_of(keyspace, "name"),
+                                 phrase_count(unavailable, "shard").text));
+}
+
+/* The replicas of a shard that is waiting for a load are equal too, because they are empty. */
+static void check_shards(const args_t *args, report_t *report)
+{
+    const json_t *keyspace;
+    size_t i;
+    char why[QUERY_WHY_MAX];
+    uint32_t dbs = 0;
+    json_array_foreach(json_object_get(json_object_get(report->layout, "store"), "keyspaces"), i, keyspace)
+    {
+        check_keyspace(report, keyspace);
+    }
+    if (json_array_size(json_object_get(report->layout, "databases")) > 0 && query_waiting_dbs(args, &dbs, why) != 0)
+        add_finding(report, kind_names[KIND_SHARDS], "not_compared", json_string(why));
+    for (; dbs != 0; dbs &= dbs - 1)
+        add_finding(report, kind_names[KIND_SHARDS], "not_loaded",
+                    json_sprintf("database %d is not loaded yet", __builtin_ctz(dbs)));
+}
+
 /* ---- The verification -------------------------------------------------------------------------------------------- */
 
-json_t *verify_replicated(const args_t *args)
+json_t *verify_replicated(const args_t *args, const json_t *known)
 {
     const uint64_t deadline_ms = monotonic_ms() + PATIENCE_MS;
     json_t *targets = json_object();
-    report_t report = {.findings = json_array()};
-    check_groups(args, &report, targets);
-    while (report.is_pending && monotonic_ms() < deadline_ms) {
-        nanosleep(&(struct timespec){.tv_nsec = POLL_NS}, NULL);
+    report_t report = {.known = known, .findings = json_array()};
+    for (;; nanosleep(&(struct timespec){.tv_nsec = POLL_NS}, NULL)) {
         json_array_clear(report.findings);
-        report = (report_t){.findings = report.findings};
+        report.has_failed = report.is_pending = false;
+        read_layout(args, &report);
         check_groups(args, &report, targets);
+        if (!report.is_pending || monotonic_ms() >= deadline_ms)
+            break;
     }
+    check_shards(args, &report);
+    json_decref(report.layout);
     json_decref(targets);
     json_t *outcome = fetch(args, &report, "registers", "POST", "/cluster/verify-registers");
     if (outcome != NULL)
@@ -207,7 +291,10 @@ int verify_replicated_judge(const args_t *args, const json_t *findings)
         return fail(args, EXIT_OTHER, "the replicas of a group differ; run datacake doctor for the remedy");
     if (has_result(findings, "not_compared"))
         return fail(args, EXIT_OTHER,
-                    "some replicas of the groups or the registers could not be compared; start the nodes that are "
-                    "down, and run the command again");
+                    "some replicas could not be compared; run datacake doctor for the cause and its remedy, and then "
+                    "run the command again");
+    if (has_result(findings, "not_loaded"))
+        return fail(args, EXIT_OTHER,
+                    "some sharded data is not loaded yet; finish datacake restore --shards or datacake keyspace copy");
     return 0;
 }

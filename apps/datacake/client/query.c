@@ -4,7 +4,10 @@
 #include "common/json_fields.h"
 
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
+
+#include <datacake/redis.h>
 
 int query_send(client_t *client, const char *method, const char *path, response_t *response, char why[QUERY_WHY_MAX])
 {
@@ -50,6 +53,19 @@ const json_t *query_find_setting(const json_t *response, const char *name)
     for (size_t i = 0; i < json_array_size(list); i++) {
         if (strcmp(text_of(json_array_get(list, i), "name"), name) == 0)
             return json_array_get(list, i);
+    }
+    return NULL;
+}
+
+/* The name of a shard's group ends with the number of the shard. */
+const json_t *query_find_shard_group(const json_t *groups, const json_t *shard)
+{
+    for (size_t i = 0; i < json_array_size(groups); i++) {
+        const json_t *group = json_array_get(groups, i);
+        const char *dot = strrchr(text_of(group, "name"), '.');
+        if (strcmp(text_of(group, "kind"), CAKE_REDIS_SHARD_KIND) == 0 && dot != NULL &&
+            strtoll(dot + 1, NULL, 10) == number_of(shard, "number"))
+            return group;
     }
     return NULL;
 }

@@ -21,4 +21,7 @@ int query_waiting_dbs(const args_t *args, uint32_t *dbs, char why[QUERY_WHY_MAX]
 /* Returns a setting from the response to GET /cluster/settings, or NULL. */
 const json_t *query_find_setting(const json_t *response, const char *name);
 
+/* Returns the group of a shard of GET /cluster/shards among the groups of GET /groups, or NULL. */
+const json_t *query_find_shard_group(const json_t *groups, const json_t *shard);
+
 #endif
