@@ -1,12 +1,16 @@
-"""Tests that the restore of a part destroys no live data when the cluster cannot hold the keys."""
+"""Tests that the restore of a part destroys no live data when it cannot finish."""
+import contextlib
 import pathlib
+import select
+import socket
+import subprocess
 import sys
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
-from processes import Cluster, main
+from processes import DATACAKE, ENVIRONMENT, PATIENCE_S, Cluster, main, wait_for
 from support.cluster import wait_for_all
 from support.consistent import REDIS
-from support.redis_client import Client
+from support.redis_client import Client, connect
 
 FUTURE_MS = 4_000_000_000_000
 
@@ -40,7 +44,7 @@ def test_a_large_collection_is_restored_whole_or_not_at_all(cluster: Cluster) ->
 
     succeed(node.run("config", "unset", "maxmemory"))
     for flags in ["--replace"], []:
-        assert "restored 1 keys" in succeed(node.run(*restore, *flags))
+        assert "restored 1 key\n" in succeed(node.run(*restore, *flags))
         assert client("KEYS", "*") == [b"jobs"] and client("LLEN", "jobs") == 8
         assert client("PEXPIRETIME", "jobs") == FUTURE_MS and client("DEL", "jobs") == 1
 
@@ -59,6 +63,60 @@ def test_a_collection_with_too_large_a_value_is_not_cleared(cluster: Cluster) ->
     result = node.run("restore", backup, "--keyspace", "shop", "--replace")
     assert result.status == 5 and "accepts at most 1048576" in result.err and "nothing was changed" in result.err
     assert node.ask("GET", "/maps/shop/cart/item").body == b"newer"
+
+
+def start_restore(node, *words):
+    """The command has the directory of the cluster as its TMPDIR."""
+    return subprocess.Popen([DATACAKE, "restore", *words, "--http", f"127.0.0.1:{node.http}"], stdout=subprocess.DEVNULL,
+                            stderr=subprocess.DEVNULL, env={**ENVIRONMENT, "TMPDIR": str(node.cluster.dir)})
+
+
+@contextlib.contextmanager
+def restore_until(node, backup, text):
+    """Replaces database 0 through a proxy, which holds back `text` and all that follows. Yields the command, and a
+    function that sends the held bytes."""
+    with socket.create_server(("127.0.0.1", 0)) as listener, connect(node) as upstream:
+        listener.settimeout(PATIENCE_S)
+        command = start_restore(node, backup, "--db=0", "--replace", f"--redis=127.0.0.1:{listener.getsockname()[1]}")
+
+        def relay(stop):
+            """Returns the bytes from `stop` on, or nothing when the command has closed its connection."""
+            while True:
+                source = select.select([connection, upstream], [], [], PATIENCE_S)[0][0]
+                before, found, after = source.recv(1 << 16).partition(stop)
+                (upstream if source is connection else connection).sendall(before)
+                if found or not before:
+                    return found + after
+        try:
+            with listener.accept()[0] as connection:
+                held = relay(text)
+                yield command, lambda: (upstream.sendall(held), relay(b"no such text"))
+            upstream.shutdown(socket.SHUT_WR)
+            while upstream.recv(1 << 16):  # The node closes the connection after its last command.
+                pass
+        finally:
+            command.kill()
+            command.wait()
+
+
+def test_an_interrupted_replacement_leaves_a_whole_collection(cluster: Cluster) -> None:
+    node, backup = start(cluster, *REDIS, "--redis-db", "0=data"), cluster.dir / "backup"
+    client = Client(node)
+    assert client("SADD", "cart", "saved") == 1
+    succeed(node.run("backup", backup))
+    assert client("SADD", "cart", "newer") == 1
+    with restore_until(node, backup, b"SADD"):
+        pass
+    assert client("SCARD", "cart") == 2
+
+    with restore_until(node, backup, b"SADD") as (command, resume):
+        command.kill()
+        command.wait()
+        scratch, = cluster.dir.glob("datacake-restore-*")
+        assert start_restore(node, backup, "--db=0").wait() == 0 and scratch.exists(), "the child is still writing"
+        resume()
+    assert client("SMEMBERS", "cart") == [b"saved"]
+    wait_for("the removal", lambda: start_restore(node, backup, "--db=0").wait() == 0 and not scratch.exists())
 
 
 if __name__ == "__main__":

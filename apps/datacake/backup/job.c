@@ -35,7 +35,7 @@ static int run_child(const draft_job_t *job, job_fill_fn fill, cake__backup_info
     signal(SIGSEGV, SIG_DFL);
     signal(SIGTERM, SIG_DFL);
     signal(SIGXFSZ, SIG_IGN); /* A file size limit then causes an ordinary write error. */
-    if (prctl(PR_SET_PDEATHSIG, SIGKILL) != 0 || getppid() != parent)
+    if (prctl(PR_SET_PDEATHSIG, job->interruption_text != NULL ? SIGTERM : SIGKILL) != 0 || getppid() != parent)
         return EXIT_OTHER;
     return job_exit_status(fill(job, info));
 }

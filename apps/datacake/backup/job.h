@@ -15,8 +15,8 @@ typedef struct draft_job {
     bool is_archive;
     /* A restored node can use this much memory. The value 0 means that there is no limit. */
     uint64_t memory_mib;
-    /* If this text is set, the child changes a cluster. The first interruption then reaches the child as SIGTERM, which
-     * the child may unblock when it is safe to stop, and this text describes the outcome. */
+    /* If this text is set, the child changes a cluster. The first interruption and the death of the parent then reach
+     * the child as SIGTERM, which the child may unblock when it is safe to stop. The text describes the outcome. */
     const char *interruption_text;
     /* The child may also use the temporary draft of this job, which job_run creates and removes. It may be NULL. */
     struct draft_job *scratch;

@@ -8,7 +8,7 @@
 /* Copies a path without its final slashes. */
 int source_take_path(const args_t *args, const char *text, char out[CAKE__DATADIR_PATH_MAX]);
 
-/* Makes a new temporary directory the target of the job. */
+/* Makes a new temporary directory the target of the job, and removes those of killed commands. */
 int source_create_scratch(draft_job_t *job, const char *purpose);
 
 /* Sets job->draft.from to the backup that the first operand names. */

@@ -5,6 +5,7 @@
 #include "client/ask.h"
 #include "client/query.h"
 #include "common/lines.h"
+#include "common/phrase.h"
 #include "migration/register_copy.h"
 #include "redis_client/problem.h"
 
@@ -214,6 +215,12 @@ static int write_registers(destination_t *destination)
     return status;
 }
 
+static bool needs_clearing(const keyspace_t *keyspace, size_t index)
+{
+    const batch_key_t *key = &keyspace->base.batch.keys[index];
+    return key->exists && keyspace->base.replaces && key->type != CAKE_RDB_STRING;
+}
+
 static int clear_collection(keyspace_t *keyspace, line_kind_t kind, cake_slice_t name)
 {
     response_t response;
@@ -239,8 +246,9 @@ static int send_lines(keyspace_t *keyspace)
         for (long long number = number_of(error, "line"); number > 1 && strchr(line, '\n') != NULL; number--)
             line = strchr(line, '\n') + 1;
         const size_t len = strcspn(line, "\n");
-        status = fail(keyspace->base.args, EXIT_OTHER, "the node has rejected %lld entries, such as %.*s: %s",
-                      number_of(root, "failed"), (int)(len < 100 ? len : 100), line, text_of(error, "message"));
+        status = fail(keyspace->base.args, EXIT_OTHER, "the node has rejected %s, such as %.*s: %s",
+                      phrase_count(number_of(root, "failed"), "line").text, (int)(len < 100 ? len : 100), line,
+                      text_of(error, "message"));
     }
     json_decref(root);
     response_free(&response);
@@ -248,27 +256,41 @@ static int send_lines(keyspace_t *keyspace)
 }
 
 /* The lines with TTLs follow all elements, because each change of the kind of line ends a write on the node. */
+static int write_keys(keyspace_t *keyspace, size_t first, size_t end)
+{
+    const key_batch_t *batch = &keyspace->base.batch;
+    const line_kind_t kind = kind_of(&batch->keys[0]);
+    const bool replaces = keyspace->base.replaces;
+    text_clear(&keyspace->body);
+    for (size_t i = first; i < end; i++) {
+        if (!batch->keys[i].exists || replaces)
+            text_append(&keyspace->body, value_of(batch, i).data, value_of(batch, i).len);
+    }
+    for (size_t i = first; kind != LINE_DOCUMENT && i < end; i++) {
+        const batch_key_t *key = &batch->keys[i];
+        const line_t ttl = {.kind = kind, .key = batch_name(batch, i), .expires_ms = key->expires_ms, .is_end = true};
+        if (key->expires_ms != 0 && (!key->exists || replaces))
+            line_write_element(&keyspace->body, &ttl, 0);
+    }
+    if (keyspace->body.failed)
+        return fail(keyspace->base.args, EXIT_OTHER, "out of memory");
+    const int status = needs_clearing(keyspace, first) ? clear_collection(keyspace, kind, batch_name(batch, first)) : 0;
+    return status != 0 || keyspace->body.len == 0 ? status : send_lines(keyspace);
+}
+
+/* No request replaces a collection. Each one is therefore cleared just before its own lines are sent, so that a failure
+ * leaves at most one collection without its old elements. */
 static int write_lines(destination_t *destination)
 {
     keyspace_t *keyspace = (keyspace_t *)destination;
-    const key_batch_t *batch = &destination->batch;
-    const line_kind_t kind = kind_of(&batch->keys[0]);
     int status = 0;
-    text_clear(&keyspace->body);
-    for (size_t i = 0; status == 0 && i < batch->count; i++) {
-        if (batch->keys[i].exists && !destination->replaces)
+    for (size_t first = 0, end = 1; status == 0 && end <= destination->batch.count; end++) {
+        if (end < destination->batch.count && !needs_clearing(keyspace, end))
             continue;
-        if (batch->keys[i].exists && batch->keys[i].type != CAKE_RDB_STRING)
-            status = clear_collection(keyspace, kind, batch_name(batch, i));
-        text_append(&keyspace->body, value_of(batch, i).data, value_of(batch, i).len);
+        status = write_keys(keyspace, first, end);
+        first = end;
     }
-    for (size_t i = 0; kind != LINE_DOCUMENT && i < batch->count; i++) {
-        const batch_key_t *key = &batch->keys[i];
-        const line_t end = {.kind = kind, .key = batch_name(batch, i), .expires_ms = key->expires_ms, .is_end = true};
-        if (key->expires_ms != 0 && (!key->exists || destination->replaces))
-            line_write_element(&keyspace->body, &end, 0);
-    }
-    return status != 0 || (keyspace->body.len == 0 && !keyspace->body.failed) ? status : send_lines(keyspace);
+    return status;
 }
 
 static void close_keyspace(destination_t *destination)

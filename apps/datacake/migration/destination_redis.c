@@ -9,9 +9,10 @@
 #include <stdlib.h>
 #include <time.h>
 
-#define ATOMIC_BYTES  (16u << 20)
-#define FENCE_WAIT_MS 60000u
-#define FENCE_POLL_NS 50000000
+#define ATOMIC_BYTES    (16u << 20)
+#define ATOMIC_ELEMENTS 30000u /* A transaction in the modes data and cache can write this many elements of any type. */
+#define FENCE_WAIT_MS   60000u
+#define FENCE_POLL_NS   50000000
 
 typedef struct {
     destination_t base;
@@ -57,7 +58,7 @@ static int add_element(destination_t *destination, bool is_first, const cake_rdb
 {
     database_t *database = (database_t *)destination;
     key_batch_t *batch = &destination->batch;
-    const batch_key_t *key = &batch->keys[batch->count - 1];
+    batch_key_t *key = &batch->keys[batch->count - 1];
     const cake_rdb_record_t record = {.name = batch_name(batch, batch->count - 1),
                                       .type = key->type,
                                       .db = database->db,
@@ -68,6 +69,8 @@ static int add_element(destination_t *destination, bool is_first, const cake_rdb
                     "key %s has a member with a TTL, which Redis commands cannot write; restore the keyspace of the "
                     "database with --keyspace and --as",
                     QUOTED(record.name));
+    key->element_count++;
+    key->element_bytes += element->name.len + element->value.len;
     if (database->writer == NULL)
         err = cake_rdb_writer_open(append_bytes, &batch->values, CAKE_RDB_REDIS, NULL, &database->writer);
     if (err == 0 && is_first)
@@ -102,6 +105,32 @@ static int probe_batch(destination_t *destination)
     return is_ok && target_drain(target) ? 0 : report(database, CAKE_ECANCELED);
 }
 
+static bool on_executed(void *arg, target_reply_t *answered)
+{
+    target_t *target = arg;
+    for (size_t i = 0; i < answered->reply->elements; i++) {
+        if (reply_at(answered->reply, i)->type == REDIS_REPLY_ERROR)
+            return link_refused(&target->link, reply_at(answered->reply, i));
+    }
+    return target_require_success(target, answered);
+}
+
+/* In the modes data and cache, the loader deletes a collection and then writes its elements. A transaction keeps the
+ * old collection until the node has received all of the new one. */
+static int write_key(database_t *database, const batch_key_t *key, cake_rdb_reader_t *reader,
+                     const cake_rdb_record_t *record)
+{
+    target_t *target = database->loader.target;
+    if (database->base.has_atomic_keys || !key->exists || key->type == CAKE_RDB_STRING ||
+        key->element_count > ATOMIC_ELEMENTS || key->element_bytes > ATOMIC_BYTES)
+        return loader_read(&database->loader, reader, record);
+    if (!target_write(target, database->db, WORDS(WORD("MULTI"))))
+        return CAKE_ECANCELED;
+    const int err = loader_read(&database->loader, reader, record);
+    return err != 0 || target_send(target, database->db, WORDS(WORD("EXEC")), on_executed, target) ? err
+                                                                                                   : CAKE_ECANCELED;
+}
+
 static int load_batch(database_t *database, bool writes)
 {
     const key_batch_t *batch = &database->base.batch;
@@ -112,8 +141,9 @@ static int load_batch(database_t *database, bool writes)
     for (size_t i = 0; err == 0 && i < batch->count;) {
         if ((err = cake_rdb_next(reader, &record)) != 0 || record.kind == CAKE_RDB_AUX)
             continue;
-        if (!batch->keys[i++].exists || database->base.replaces)
-            err = writes ? loader_read(&database->loader, reader, &record)
+        const batch_key_t *key = &batch->keys[i++];
+        if (!key->exists || database->base.replaces)
+            err = writes ? write_key(database, key, reader, &record)
                          : loader_check(database->loader.target, reader, &record, &database->size);
     }
     cake_rdb_reader_close(reader);
