@@ -3,6 +3,7 @@
 #include "server/admin/load.h"
 
 #include "command.h"
+#include "common/phrase.h"
 #include "resp/modes/consistent/leader/for_server.h"
 #include "server/http/consistent.h"
 
@@ -35,6 +36,9 @@ static void *run_job(void *arg)
     if (job->copy.from != NULL || err != 0)
         log_line(request->http->options.log, err != 0 ? CAKE_LOG_WARN : CAKE_LOG_INFO, "%s: %s",
                  job->copy.from != NULL ? "keyspace copy" : "restore of the shards", job->outcome.message);
+    else if (job->progress.keyspaces > 0)
+        log_line(request->http->options.log, CAKE_LOG_INFO, "restore of the shards: loaded %s",
+                 phrase_count((int64_t)job->progress.keyspaces, "sharded keyspace").text);
     http_leave(request->http);
     request_done(&(cake_result_t){.err = err == CAKE_ECORRUPT ? CAKE_EINVAL : err, .message = job->outcome.message},
                  request);
@@ -120,6 +124,15 @@ static int change_fence(load_job_t *job, cake_redis_t *redis, unsigned db)
     return problem != NULL ? CAKE_ECONFLICT : err;
 }
 
+static void log_fences(const load_job_t *job, const log_t *log, int err)
+{
+    if (err != 0)
+        log_line(log, CAKE_LOG_WARN, "restore of the shards: %s", job->outcome.message);
+    for (uint32_t dbs = err == 0 ? job->loading_dbs : 0; dbs != 0; dbs &= dbs - 1)
+        log_line(log, CAKE_LOG_INFO, "restore of the shards: %s database %d", job->claim != 0 ? "loading" : "loaded",
+                 __builtin_ctz(dbs));
+}
+
 static void *change_fences(void *arg)
 {
     request_t *request = arg;
@@ -128,6 +141,8 @@ static void *change_fences(void *arg)
     int err = 0;
     for (unsigned db = 0; err == 0 && db < CAKE_REDIS_DBS_MAX; db++)
         err = (options->redis_modes->consistent_dbs >> db & 1) != 0 ? change_fence(job, options->redis, db) : 0;
+    if (job->claim != 0 || job->finish != 0)
+        log_fences(job, options->log, err);
     http_leave(request->http);
     request_done(&(cake_result_t){.err = err, .message = job->outcome.message}, request);
     return NULL;

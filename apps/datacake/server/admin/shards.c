@@ -146,6 +146,9 @@ static httpd_next_t set_paused(request_t *request, bool is_paused)
     if (is_record && request->http->options.redis_modes->consistent_dbs != 0 && err == (is_paused ? CAKE_EVERSION : 0))
         return change_home_group(request, is_paused);
     if (err == 0)
+        log_line(request->http->options.log, CAKE_LOG_INFO, "an operator has %s the moves of %s",
+                 is_paused ? "paused" : "resumed", is_paused && !is_record ? "the sharded databases" : "all data");
+    if (err == 0)
         return request_json(request, 200,
                             is_paused ? json_pack("{s:b,s:b}", "paused", true, "all_data", is_record)
                                       : json_pack("{s:b}", "paused", false),
