@@ -16,7 +16,7 @@ static const flag_t restore_flags[] = {
     {"data-dir", "DIR", "The data directory to restore into. It must be empty or not exist."},
     {"new-cluster", NULL, "Restores the whole cluster, as a new cluster with one node that empty nodes can join."},
     {"defer-shards", NULL,
-     "With --new-cluster, leaves the keys of the sharded databases to --shards, so that no node has to hold them all."},
+     "With --new-cluster, leaves all sharded keys to --shards, so that no node has to hold them all."},
     {"memory-mib", "N",
      "The restored node will have this much memory. Without --defer-shards, a backup whose shards need more is "
      "rejected. Default: the RAM of this machine, or a lower cgroup limit."},

@@ -39,6 +39,12 @@ typedef struct cake__backup_info {
     uint64_t program_groups;
     /* A restore has left out the keys of these sharded databases. */
     uint32_t deferred_dbs;
+    /* An operator had chosen this number of voters, unless it is 0, and had paused the moves. The restore of a new
+     * cluster reads and discards both choices. */
+    unsigned chosen_voters;
+    bool was_paused;
+    /* The registers are those of a node that was no voter, so the groups of the cluster are unknown. */
+    bool lacks_registers;
     /* The manifest is that of Python 0.4.0, and has the checksums of a database with chunks (chunks.h). */
     bool has_python_chunks;
     /* The cluster has sharded keyspaces. The two counts and the stream ID come from the chunks (chunks.h), and not from

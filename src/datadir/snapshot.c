@@ -21,7 +21,8 @@
 
 #define DETAIL_MAX 512u
 /* A copy fails with CAKE_EBUSY if the node enlarges its LMDB map at the wrong moment. */
-#define ATTEMPTS_MAX 3u
+#define ATTEMPTS_MAX    3u
+#define ERASED_ROWS_MAX 4096u /* One write erases this many rows. */
 /* A check polls for cancellation after this many rows. */
 #define ROWS_PER_POLL 1024u
 
@@ -90,13 +91,18 @@ static int count_document(void *arg, const cake_row_t *row)
     return ++copy->rows % ROWS_PER_POLL == 0 ? cake__check_canceled(&copy->draft->reporter) : 0;
 }
 
+static bool is_shard(const char *keyspace)
+{
+    return strncmp(keyspace, CAKE_SHARD_PREFIX, strlen(CAKE_SHARD_PREFIX)) == 0;
+}
+
 static int count_documents(database_copy_t *copy, cake_storage_t *storage)
 {
     cake__buf_t names;
     cake__buf_init(&names, cake__alloc_or_default(NULL));
     int err = keyspaces_list(storage, &names);
     for (size_t at = 0; at < names.len && err == 0; at += strlen((const char *)names.data + at) + 1) {
-        if (strncmp((const char *)names.data + at, CAKE_SHARD_PREFIX, strlen(CAKE_SHARD_PREFIX)) == 0)
+        if (is_shard((const char *)names.data + at))
             continue;
         copy->keyspaces++;
         err = storage->ops->metadata(storage, cake_slice_str((const char *)names.data + at), count_document, copy);
@@ -346,24 +352,29 @@ int cake__snapshot_find_omitted_groups(const cake__draft_t *draft, const cake__d
                                        cake__backup_info_t *info, void (*on_group)(const char *name, void *arg),
                                        void *arg)
 {
-    database_copy_t registers, snapshots;
-    cake_storage_t *register_storage = NULL, *snapshot_storage = NULL;
-    name_database(&registers, draft, owner, REGISTERS);
-    name_database(&snapshots, draft, owner, SNAPSHOTS);
+    cake__copied_groups_t groups = {.on_omitted = on_group, .arg = arg};
+    cake_storage_t **const storages[] = {
+        [REGISTERS] = &groups.registers, [WAL] = &groups.wal, [SNAPSHOTS] = &groups.snapshots};
+    database_copy_t copies[CAKE_COUNT_OF(databases)];
+    size_t failed = REGISTERS;
+    int err = 0;
     if (!cake__datadir_has(draft->path, databases[REGISTERS]))
         return 0;
-    int err = open_copy(&registers, &register_storage);
-    if (err == 0 && cake__datadir_has(draft->path, databases[SNAPSHOTS]))
-        err = open_copy(&snapshots, &snapshot_storage);
-    if (err == 0 && snapshot_storage != NULL)
-        err = cake__count_program_groups(snapshot_storage, &info->program_groups, &info->has_only_programs);
-    if (err == 0)
-        err = cake__find_omitted_groups(register_storage, snapshot_storage, on_group, arg);
-    close_copy(&registers, register_storage);
-    close_copy(&snapshots, snapshot_storage);
-    return err == 0 ? 0
-                    : report_failure(snapshots.detail[0] != 0 ? &snapshots : &registers,
-                                     "list the groups in the copy of", err);
+    for (size_t i = REGISTERS; i <= SNAPSHOTS; i++) {
+        name_database(&copies[i], draft, owner, i);
+        if (err == 0 && cake__datadir_has(draft->path, databases[i]))
+            err = open_copy(&copies[i], storages[i]);
+    }
+    err = err != 0 ? err : cake__find_omitted_groups(&groups);
+    for (size_t i = REGISTERS; i <= SNAPSHOTS; i++) {
+        close_copy(&copies[i], *storages[i]);
+        failed = copies[i].detail[0] != 0 ? i : failed;
+    }
+    info->program_groups = groups.program_count;
+    info->has_only_programs = groups.program_count > 0 && !groups.has_database;
+    info->lacks_registers = err == CAKE_EUNAVAILABLE;
+    return err == 0 || info->lacks_registers ? 0
+                                             : report_failure(&copies[failed], "list the groups in the copy of", err);
 }
 
 /* Returns 0 or an errno value. */
@@ -434,12 +445,69 @@ int cake__snapshot_restore(const cake__draft_t *draft, cake__backup_info_t *info
 
 /* ---- Founding a cluster ------------------------------------------------------------------------------------------ */
 
-int cake__snapshot_defer_databases(const cake__draft_t *draft, cake__backup_info_t *info)
+typedef struct {
+    cake_slice_t keyspace;
+    size_t count;
+    cake_write_t rows[ERASED_ROWS_MAX];
+} erasure_t;
+
+static int note_erased_row(void *arg, const cake_row_t *row)
+{
+    erasure_t *erasure = arg;
+    erasure->rows[erasure->count++] =
+        (cake_write_t){.kind = CAKE_WRITE_ERASE, .keyspace = erasure->keyspace, .id = row->id};
+    return erasure->count == ERASED_ROWS_MAX ? CAKE_ETOOBIG : 0;
+}
+
+static int erase_rows(cake_storage_t *storage, erasure_t *erasure)
+{
+    cake_batch_t batch = {.lane = storage->ops->lane_of(storage, erasure->keyspace), .writes = erasure->rows};
+    int err;
+    do {
+        erasure->count = 0;
+        err = storage->ops->metadata(storage, erasure->keyspace, note_erased_row, erasure);
+        batch.write_count = erasure->count;
+        if (erasure->count == ERASED_ROWS_MAX || (err == 0 && erasure->count > 0))
+            err = storage->ops->write(storage, &batch);
+    } while (err == 0 && erasure->count == ERASED_ROWS_MAX);
+    return err;
+}
+
+static int erase_shards(cake_storage_t *storage)
+{
+    cake__buf_t names = {.alloc = cake__alloc_or_default(NULL)};
+    erasure_t *erasure = cake__malloc(names.alloc, sizeof *erasure);
+    int err = erasure == NULL ? CAKE_ENOMEM : keyspaces_list(storage, &names);
+    for (size_t at = 0; err == 0 && at < names.len; at += erasure->keyspace.len + 1) {
+        const char *name = (const char *)names.data + at;
+        erasure->keyspace = cake_slice_str(name);
+        err = is_shard(name) ? erase_rows(storage, erasure) : 0;
+    }
+    cake__free(names.alloc, erasure);
+    cake__buf_free(&names);
+    return err;
+}
+
+/* The store has the node's own replicas of the shards. The node of a new cluster never serves those rows, and erases
+ * the remaining metas when it starts (store/found.c). */
+static int defer_keyspaces(const cake__draft_t *draft)
+{
+    database_copy_t store;
+    cake__datadir_owner_t owner;
+    cake_storage_t *storage = NULL;
+    if (cake__datadir_read_owner(draft->path, &owner) != 0)
+        return cake__report(&draft->reporter, CAKE_EIO, "cannot read %s/node: %s", draft->path, strerror(errno));
+    name_database(&store, draft, &owner, STORE);
+    int err = open_copy(&store, &storage);
+    err = err != 0 ? err : erase_shards(storage);
+    close_copy(&store, storage);
+    return err == 0 ? 0 : report_failure(&store, "rewrite the copy of", err);
+}
+
+static int defer_databases(const cake__draft_t *draft, cake__backup_info_t *info)
 {
     database_copy_t snapshots;
     cake_storage_t *storage = NULL;
-    if (info->shard_bytes == 0)
-        return 0;
     name_database(&snapshots, draft, NULL, SNAPSHOTS);
     int err = open_copy(&snapshots, &storage);
 #ifdef CAKE__HAS_REDIS
@@ -449,7 +517,13 @@ int cake__snapshot_defer_databases(const cake__draft_t *draft, cake__backup_info
     return err == 0 ? 0 : report_failure(&snapshots, "rewrite the copy of", err);
 }
 
-int cake__snapshot_found_cluster(const cake__draft_t *draft, const cake__backup_info_t *info)
+int cake__snapshot_defer_shards(const cake__draft_t *draft, cake__backup_info_t *info)
+{
+    const int err = info->is_sharded ? defer_keyspaces(draft) : 0;
+    return err != 0 || info->shard_bytes == 0 ? err : defer_databases(draft, info);
+}
+
+int cake__snapshot_found_cluster(const cake__draft_t *draft, cake__backup_info_t *info)
 {
     cake_restore_options_t options = CAKE_RESTORE_OPTIONS_INIT;
     cake_storage_t **const storages[] = {&options.store, &options.registers, &options.wal, &options.snapshots};
@@ -466,6 +540,9 @@ int cake__snapshot_found_cluster(const cake__draft_t *draft, const cake__backup_
         const int err = open_copy(copy, storages[count]);
         result = err == 0 ? 0 : report_failure(copy, "open the copy of", err);
     }
+    if (result == 0 &&
+        (result = cake__read_stored_choices(options.registers, &info->chosen_voters, &info->was_paused)) != 0)
+        result = report_failure(&copies[REGISTERS], "read the copy of", result);
     if (result == 0 && (result = cake__restore(&options, info->stream, &outcome)) != 0)
         cake__report(&draft->reporter, result, "cannot restore %s as a new cluster: %s", draft->from, outcome.message);
     for (size_t i = 0; i < count; i++)

@@ -28,16 +28,16 @@ int cake__snapshot_restore(const cake__draft_t *draft, cake__backup_info_t *info
 int cake__snapshot_finish(const cake__draft_t *draft, const cake__datadir_owner_t *owner, cake__backup_info_t *info);
 
 /* The registers of a cluster list all its Raft groups. Calls on_group for each listed group of which the new backup in
- * draft->path has no snapshot, and counts the other groups in *info. */
+ * draft->path has no replica, and counts the other groups in *info. */
 int cake__snapshot_find_omitted_groups(const cake__draft_t *draft, const cake__datadir_owner_t *owner,
                                        cake__backup_info_t *info, void (*on_group)(const char *name, void *arg),
                                        void *arg);
 
-/* Removes the keys of the sharded databases from the finished copy in draft->path, and sets info->deferred_dbs. The
- * files keep their size, so the caller compacts them with cake__snapshot_copy. */
-int cake__snapshot_defer_databases(const cake__draft_t *draft, cake__backup_info_t *info);
+/* Removes the keys of the sharded databases and keyspaces from the finished copy in draft->path, and sets
+ * info->deferred_dbs. The files keep their size, so the caller compacts them with cake__snapshot_copy. */
+int cake__snapshot_defer_shards(const cake__draft_t *draft, cake__backup_info_t *info);
 
 /* Turns the finished copy in draft->path into the data directory of a new cluster with one node. */
-int cake__snapshot_found_cluster(const cake__draft_t *draft, const cake__backup_info_t *info);
+int cake__snapshot_found_cluster(const cake__draft_t *draft, cake__backup_info_t *info);
 
 #endif

@@ -51,6 +51,12 @@ static bool get_record(cake__reader_t *reader, cake__record_t *record)
     return is_valid && reader->err == 0;
 }
 
+bool cake__record_decode(cake_slice_t value, cake__record_t *record)
+{
+    cake__reader_t reader = cake__reader(value.data, value.len);
+    return get_record(&reader, record);
+}
+
 /* ---- Decommissions ----------------------------------------------------------------------------------------------- */
 
 const cake__decommission_t *cake__record_find(const cake__record_t *record, uint16_t node_id)

@@ -59,6 +59,9 @@ void cake__record_hear(cake_registers_t *registers);
 /* Returns a live member with registers that has not published this node's copy or a newer one, or 0. */
 uint16_t cake__record_find_lagging_node(const cake_registers_t *registers);
 
+/* Decodes the value of the register. Returns false if it is invalid. */
+bool cake__record_decode(cake_slice_t value, cake__record_t *record);
+
 /* Returns NULL if the record has no decommission of the node. */
 const cake__decommission_t *cake__record_find(const cake__record_t *record, uint16_t node_id);
 void cake__record_remove(cake__record_t *record, uint16_t node_id);

@@ -16,9 +16,10 @@ def test_a_server_restores_the_groups_of_programs(cluster):
         assert [count_commands(hosts[0], name, submit=3) for name in NAMES] == [3, 3]
         result = server.run("backup", backup)
         assert result.status == 0 and result.out.endswith(b" 2 groups of programs, checked\n"), (result.out, result.err)
-    result = server.run("backup", cluster.dir / "partial")
-    assert result.status == 0 and result.out.endswith(b"checked, but partial\n"), (result.out, result.err)
-    assert all(f'"{name}"' in result.err for name in NAMES), result.err
+    for result in (server.run("backup", cluster.dir / "partial"),
+                   run("backup", "--data-dir", server.dir / "data", cluster.dir / "local")):
+        assert result.status == 0 and result.out.endswith(b"checked, but partial\n"), (result.out, result.err)
+        assert all(f'"{name}"' in result.err for name in NAMES), result.err
 
     server.stop()
     shutil.rmtree(server.dir / "data")

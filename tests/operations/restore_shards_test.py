@@ -46,7 +46,7 @@ def fill(node):
         assert not isinstance(client(*command.split()), RuntimeError), command
     assert client("FUNCTION", "LOAD", LIBRARY) == b"library"
     succeed(node.run("keyspace", "create", "orders", "--shards", "8", "--replicas", "1"))
-    assert node.put("orders", "order", b"kept").status in (200, 204)
+    assert node.put("orders", "order", VALUE).status in (200, 204)
 
 
 def read(node):
@@ -68,6 +68,13 @@ def check_closed(cluster, node):
     assert answer.status == 503 and b"not loaded yet" in answer.body, answer.body
     wait_for("the finding", lambda: b"database_loading" in node.run("doctor", "--json").out)
     refused(node.run("backup", cluster.dir / "early"), 5, "not loaded yet")
+    result = node.run("verify")
+    refused(result, 5, "finish datacake restore --shards")
+    assert b"database 2 is not loaded" in result.out and b"keyspace orders is not loaded" in result.out, result.out
+
+
+def read_log(node):
+    return (node.dir / "log").read_text()
 
 
 def test_a_database_is_twice_as_large_as_the_memory_of_a_node(cluster):
@@ -78,14 +85,18 @@ def test_a_database_is_twice_as_large_as_the_memory_of_a_node(cluster):
     succeed(first.run("backup", other))
     fill(first)
     expected = read(first)
+    succeed(first.run("replicas", "1"))
+    succeed(first.run("shards", "--pause"))
+    assert "has paused the moves of all data" in read_log(first)
     succeed(first.run("backup", backup))
     first.kill()
     second.kill()
     shutil.rmtree(first.dir / "data")
 
     refused(run("restore", "--defer-shards", "--data-dir", first.dir / "data", backup), 2, "requires --new-cluster")
-    assert "keyspaces and databases are not loaded yet" in succeed(
-        run("restore", "--new-cluster", "--defer-shards", "--data-dir", first.dir / "data", backup))
+    output = succeed(run("restore", "--new-cluster", "--defer-shards", "--data-dir", first.dir / "data", backup))
+    for advice in "keyspaces and databases are not loaded yet", "datacake replicas 1", "datacake shards --pause":
+        assert advice in output, output
     assert not any(VALUE[:256] in path.read_bytes() for path in (first.dir / "data").rglob("*") if path.is_file())
     first.flags += ("--redis-maxmemory", str(LIMIT >> 20))
     cluster.nodes = []
@@ -96,15 +107,36 @@ def test_a_database_is_twice_as_large_as_the_memory_of_a_node(cluster):
     assert result.status == 5 and "out of memory" in result.err, result.err
     check_closed(cluster, first)
 
+    succeed(first.run("shards", "--pause"))
     start(cluster, Node(cluster, 3, *first.flags), Node(cluster, 4, *first.flags))
+    wait_for("a plan for the new nodes", lambda: first.ask("GET", "/cluster/shards").json()["misplaced_buckets"] > 0)
+    refused(first.run("restore", "--shards", backup), 5, "the moves are paused", "shards --resume")
+    succeed(first.run("shards", "--resume"))
     output = succeed(cluster.nodes[-1].run("restore", "--shards", backup))
-    assert f"loaded 2 sharded databases with {len(KEYS) + 4} keys" in output and "loaded 1 sharded keyspaces" in output
+    assert f"loaded 2 sharded databases with {len(KEYS) + 4} keys" in output and "loaded 1 sharded keyspace " in output
+    for event in "loading database 2", "loaded database 2", "loaded 1 sharded keyspace":
+        assert event in read_log(cluster.nodes[-1]), event
     assert read(first) == expected
     assert sorted(shard["replicas"] for shard in list_shards(first)) == [[1], [3], [4]]
     assert Client(first)("XCLAIM", "stream", "group", "reader", 0, "1-0", "RESTORING") == [b"1-0"]
     assert Client(first)("SET", KEYS[0], "newer") == b"OK"
-    assert "skipped 1" in succeed(first.run("restore", "--shards", backup))
+    result = first.run("restore", "--shards", backup)
+    assert "skipped 1" in succeed(result) and "may have the data of another backup" in result.err, result.err
     assert Client(first)("GET", KEYS[0]) == b"newer"
+
+
+def test_the_load_of_a_keyspace_names_a_node_that_is_down(cluster):
+    first, backup = cluster.add("--drain-s", "0"), cluster.dir / "backup"
+    wait_for("the keyspace", lambda: first.run("keyspace", "create", "orders", "--shards=2", "--replicas=1").status == 0)
+    succeed(first.run("backup", backup))
+    first.kill()
+    shutil.rmtree(first.dir / "data")
+    succeed(run("restore", "--new-cluster", "--data-dir", first.dir / "data", backup))
+    succeed(first.start().run("replicas", "1"))
+    second = cluster.add()
+    cluster.wait_whole()
+    second.kill()
+    refused(first.run("restore", "--shards", backup), 4, "node 2 is down", "datacake forget")
 
 
 if __name__ == "__main__":

@@ -4,7 +4,7 @@
  *   backup --http       downloads the result of the same command, which the node runs (backup_staging.h).
  *   restore             verifies the checksums of a backup, and copies its files. With --new-cluster, cake_restore then
  *                       rewrites that copy. With --defer-shards, the files pass through a temporary directory, where
- *                       they lose the keys of the sharded databases.
+ *                       they lose the keys of the sharded databases and keyspaces.
  *   backup --verify     restores into a temporary directory, because opening a database would change its files.
  *
  * A backup to S3 is made in a temporary directory and is then uploaded. An archive is unpacked before its restore. */
@@ -16,6 +16,7 @@
 #include "backup/source.h"
 #include "datadir/for_server.h"
 #include "client/client.h"
+#include "common/phrase.h"
 #include "server/admin/backup_staging.h"
 #include "server/metrics/resources.h"
 #include "server/settings_file.h"
@@ -29,22 +30,28 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#define LOCAL_REMEDY "back up the running cluster with --http instead of --data-dir"
+
 /* Prints the rest of the line that reports a success, and then the warnings. */
 static void print_contents(const args_t *args, const cake__backup_info_t *info)
 {
-    printf(": %llu keyspaces, %llu documents", (unsigned long long)info->keyspaces,
-           (unsigned long long)info->documents);
+    printf(": %s, %s", phrase_count((int64_t)info->keyspaces, "keyspace").text,
+           phrase_count((int64_t)info->documents, "document").text);
     if (info->sharded_keyspaces > 0)
-        printf(", %llu sharded keyspaces with %llu records", (unsigned long long)info->sharded_keyspaces,
-               (unsigned long long)info->sharded_records);
+        printf(", %s with %s", phrase_count((int64_t)info->sharded_keyspaces, "sharded keyspace").text,
+               phrase_count((int64_t)info->sharded_records, "record").text);
     if (info->program_groups > 0)
-        printf(", %llu groups of programs", (unsigned long long)info->program_groups);
+        printf(", %s of programs", phrase_count((int64_t)info->program_groups, "group").text);
     printf("%s, checked%s\n",
            info->has_consistent_dbs && !info->has_only_programs ? ", the consistent Redis databases" : "",
            *info->warnings != 0 ? ", but partial" : "");
     fflush(stdout);
     for (const char *line = info->warnings, *end; (end = strchr(line, '\n')) != NULL; line = end + 1)
         fail(args, 0, "warning: %.*s", (int)(end - line), line);
+    if (info->lacks_registers)
+        fail(args, 0,
+             "node %u is no voter, so the backup lacks the registers, and may lack groups; for all data, " LOCAL_REMEDY,
+             info->node_id);
 }
 
 /* ---- Restoring and verifying ------------------------------------------------------------------------------------- */
@@ -76,7 +83,7 @@ static int restore_without_shards(const draft_job_t *job, cake__backup_info_t *i
     cake__draft_t draft = job->draft;
     snprintf(draft.from, sizeof draft.from, "%s", scratch->draft.to);
     int status = source_copy(scratch, true, &CAKE__CHUNK_SINK_INIT(&scratch->draft), info);
-    status = status != 0 ? status : cake__snapshot_defer_databases(&scratch->draft, info);
+    status = status != 0 ? status : cake__snapshot_defer_shards(&scratch->draft, info);
     return status != 0 ? status : cake__snapshot_copy(&draft, info);
 }
 
@@ -139,6 +146,13 @@ int restore_node_run(const args_t *args)
     printf("restored node %u%s from %s into %s", info.node_id, is_new_cluster ? " as a new cluster" : "",
            job.draft.from, job.draft.to);
     print_contents(args, &info);
+    if (info.chosen_voters != 0)
+        printf(
+            "the original cluster had chosen %s; to do the same, start all nodes, and then run: datacake replicas %u\n",
+            phrase_count(info.chosen_voters, "voter").text, info.chosen_voters);
+    if (info.was_paused)
+        puts(
+            "the moves were paused, but the new cluster must spread its data; afterward, run: datacake shards --pause");
     if (is_new_cluster && (info.sharded_keyspaces > 0 || info.deferred_dbs != 0))
         printf("the sharded %s are not loaded yet; start all nodes, and then run: datacake restore --shards %s\n",
                info.deferred_dbs == 0        ? "keyspaces"
@@ -219,30 +233,29 @@ static void note_omitted_group(const char *name, void *arg)
     omitted->named_count++;
 }
 
-/* Only the fetched registers list all groups of the cluster. The node's own files can have the consistent databases
- * without a snapshot. */
+/* The registers list all groups of the cluster. A node that has not fetched them has already warned about that. */
 static int check_omitted_groups(const cake__draft_t *draft, cake__backup_info_t *info)
 {
+    const bool is_local = getenv(STAGING_PARENT_VARIABLE) == NULL;
     cake__datadir_owner_t owner;
     omissions_t omitted = {.count = 0};
     char rest[48] = "";
-    if (draft->fetched_dir == NULL || !cake__datadir_has(draft->fetched_dir, "registers"))
+    if (!is_local && (draft->fetched_dir == NULL || !cake__datadir_has(draft->fetched_dir, "registers")))
         return 0;
     int err = cake__snapshot_read_owner(draft, &owner);
     err = err != 0 ? err : cake__snapshot_find_omitted_groups(draft, &owner, info, note_omitted_group, &omitted);
     size_t len = strlen(info->warnings);
-    if (omitted.lacks_databases &&
-        (!info->has_consistent_dbs || cake__datadir_has(draft->fetched_dir, CAKE__DATADIR_WAL)))
+    if (omitted.lacks_databases)
         snprintf(info->warnings + len, sizeof info->warnings - len,
-                 "the consistent Redis databases are missing, so this backup cannot restore a whole cluster; start the "
-                 "nodes that have them, and repeat the backup\n");
+                 "the consistent Redis databases are missing, so this backup cannot restore a whole cluster; %s\n",
+                 is_local ? LOCAL_REMEDY : "start the nodes that have them, and repeat the backup");
     if (omitted.count > omitted.named_count)
         snprintf(rest, sizeof rest, " and %zu more", omitted.count - omitted.named_count);
     len = strlen(info->warnings);
     if (omitted.count > 0)
         snprintf(info->warnings + len, sizeof info->warnings - len,
-                 "groups of programs could not be copied: %s%s; check datacake groups, and repeat the backup\n",
-                 omitted.names, rest);
+                 "groups of programs could not be copied: %s%s; %s\n", omitted.names, rest,
+                 is_local ? LOCAL_REMEDY : "check datacake groups, and repeat the backup");
     info->warnings[sizeof info->warnings - 2] = '\n'; /* A line without its end would be dropped. */
     return err;
 }

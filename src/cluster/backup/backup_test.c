@@ -142,8 +142,11 @@ static void append_name(const char *name, void *names)
 static void assert_omitted(test_backup_t *backup, const char *expected)
 {
     char names[128] = "";
-    assert_int_equal(
-        cake__find_omitted_groups(disk_open(&backup->registers), disk_open(&backup->snapshots), append_name, names), 0);
+    cake__copied_groups_t groups = {.registers = disk_open(&backup->registers),
+                                    .snapshots = disk_open(&backup->snapshots),
+                                    .on_omitted = append_name,
+                                    .arg = names};
+    assert_int_equal(cake__find_omitted_groups(&groups), 0);
     assert_string_equal(names, expected);
 }
 

@@ -12,6 +12,7 @@
 #include "group/log/stored.h"
 #include "group/log/wal.h"
 #include "register/archive.h"
+#include "register/record.h"
 #include "register/voters.h"
 #include "store/found.h"
 
@@ -106,6 +107,22 @@ int cake__restore(const cake_restore_options_t *options, uint64_t stream, cake_c
 int cake_restore(const cake_restore_options_t *options, cake_cluster_outcome_t *outcome)
 {
     return cake__restore(options, 0, outcome);
+}
+
+int cake__read_stored_choices(cake_storage_t *registers, unsigned *voters, bool *is_paused)
+{
+    const char *const name = CAKE__RECORD_NAME;
+    cake__record_t record;
+    cake_doc_t *doc;
+    cake_slice_t value;
+    int err = cake__registers_read_stored(registers, name, name + strlen(name) + 1, &doc, &value);
+    err = err == 0 && !cake__record_decode(value, &record) ? CAKE_ECORRUPT : err;
+    if (err == 0) {
+        *voters = record.replicas;
+        *is_paused = record.is_paused;
+    }
+    cake_doc_free(doc);
+    return err == CAKE_ENOTFOUND || err == CAKE_EUNAVAILABLE ? 0 : err;
 }
 
 int cake_store_find_shards(cake_storage_t *storage)

@@ -9,14 +9,23 @@
  * accept only those chunks. With the ID 0, they accept the chunks of any backup. */
 int cake__restore(const cake_restore_options_t *options, uint64_t stream, cake_cluster_outcome_t *outcome);
 
-/* Calls on_group for each group that the registers of a backup name, but of which the backup has no snapshot. The
- * shards of the Redis databases are left to cake_redis_check_backup. `snapshots` is NULL if the backup has no groups.
- * Returns 0, or an error of cake__registers_list_stored or of a backend. */
-int cake__find_omitted_groups(cake_storage_t *registers, cake_storage_t *snapshots,
-                              void (*on_group)(const char *name, void *arg), void *arg);
+/* A new cluster starts without the cluster record. This function reads the operators' choices from that record, and
+ * leaves both results unchanged if the backend has none. Returns 0, CAKE_ECORRUPT or an error of the backend. */
+int cake__read_stored_choices(cake_storage_t *registers, unsigned *voters, bool *is_paused);
 
-/* Counts the snapshots of a backup that belong to the groups of programs. *are_alone says whether there are such
- * snapshots, but none of the consistent databases. Returns 0 or an error of the backend. */
-int cake__count_program_groups(cake_storage_t *snapshots, uint64_t *count, bool *are_alone);
+typedef struct cake__copied_groups {
+    /* The backend `wal` or `snapshots` is NULL if the backup lacks it. */
+    cake_storage_t *registers, *wal, *snapshots;
+    void (*on_omitted)(const char *name, void *arg);
+    void *arg;
+    /* cake__find_omitted_groups sets these members for the groups that the backup has. */
+    uint64_t program_count;
+    bool has_database;
+} cake__copied_groups_t;
+
+/* Calls on_omitted for each group that the registers of a backup name, but of which the backup has no replica. The
+ * shards of the Redis databases are left to cake_redis_check_backup. Returns 0, or an error of
+ * cake__registers_list_stored or of a backend. */
+int cake__find_omitted_groups(cake__copied_groups_t *groups);
 
 #endif

@@ -424,6 +424,38 @@ void cake__wal_visit_entries(cake_groups_t *groups, uint64_t row, cake_slice_t v
 /* ---- Looking into a backup --------------------------------------------------------------------------------------- */
 
 typedef struct {
+    cake__stored_record_fn fn;
+    void *arg;
+} record_visit_t;
+
+static int visit_row(void *arg, const cake_row_t *row)
+{
+    const record_visit_t *visit = arg;
+    cake_slice_t value = row->value;
+    int err = 0;
+    if (!cake__group_row_unseal(row->key, &value))
+        return 0;
+    cake__reader_t reader = cake__reader(value.data, value.len);
+    for (skip_header(&reader); err == 0 && reader.err == 0 && cake__reader_left(&reader) > 0;) {
+        cake__stored_record_t record = {.kind = cake__get_u8(&reader)};
+        record.group_id = cake__get_u64(&reader);
+        record.origin = cake__get_varint(&reader);
+        if (record.kind == CAKE__WAL_ENTRIES)
+            (void)replay_entries(NULL, &reader, 0);
+        else if (record.kind != CAKE__WAL_DELETION)
+            record.descriptor = decode_member(&reader, record.origin).descriptor;
+        err = reader.err != 0 ? 0 : visit->fn(visit->arg, &record);
+    }
+    return reader.err != 0 ? CAKE_ECORRUPT : err;
+}
+
+int cake__wal_visit_stored(cake_storage_t *wal, cake__stored_record_fn fn, void *arg)
+{
+    return wal->ops->scan(wal, cake__slice_str(CAKE__WAL), &(cake_scan_t){.limit = 0}, visit_row,
+                          &(record_visit_t){fn, arg});
+}
+
+typedef struct {
     cake_slice_t name;
     uint64_t id; /* The latest member record with the name has this group ID and origin. */
     cake__raft_id_t origin;
@@ -437,29 +469,20 @@ static bool has_name(cake_slice_t descriptor, cake_slice_t name)
     return cake__group_descriptor_decode(descriptor, &decoded) && cake__slice_equal(decoded.name, name);
 }
 
-static int search_row(void *arg, const cake_row_t *row)
+static int search_record(void *arg, const cake__stored_record_t *record)
 {
     group_search_t *search = arg;
-    cake_slice_t value = row->value;
-    if (!cake__group_row_unseal(row->key, &value))
-        return 0;
-    cake__reader_t reader = cake__reader(value.data, value.len);
-    for (skip_header(&reader); reader.err == 0 && cake__reader_left(&reader) > 0;) {
-        const uint8_t kind = cake__get_u8(&reader);
-        const uint64_t id = cake__get_u64(&reader);
-        const cake__raft_id_t origin = cake__get_varint(&reader);
-        if (kind == CAKE__WAL_ENTRIES) {
-            search->has_entries |= id == search->id && origin == search->origin && origin != 0;
-            (void)replay_entries(NULL, &reader, 0);
-        } else if (kind == CAKE__WAL_DELETION) {
-            search->id = id == search->id ? 0 : search->id;
-        } else if (has_name(decode_member(&reader, origin).descriptor, search->name)) {
-            search->has_entries &= id == search->id && origin == search->origin;
-            search->id = id;
-            search->origin = origin;
-        }
+    const bool is_same_replica = record->group_id == search->id && record->origin == search->origin;
+    if (record->kind == CAKE__WAL_ENTRIES) {
+        search->has_entries |= is_same_replica && record->origin != 0;
+    } else if (record->kind == CAKE__WAL_DELETION) {
+        search->id = record->group_id == search->id ? 0 : search->id;
+    } else if (has_name(record->descriptor, search->name)) {
+        search->has_entries &= is_same_replica;
+        search->id = record->group_id;
+        search->origin = record->origin;
     }
-    return reader.err != 0 ? CAKE_ECORRUPT : 0;
+    return 0;
 }
 
 static int search_manifest(void *arg, const cake__manifest_t *manifest)
@@ -480,7 +503,7 @@ int cake__groups_find_stored(cake_storage_t *wal, cake_storage_t *snapshots, con
     if (err == 0)
         err = check_owner(&owners, snapshots, CAKE__SNAPSHOTS_META);
     for (unsigned pass = 0; pass < 2 && err == 0; pass++)
-        err = wal->ops->scan(wal, cake__slice_str(CAKE__WAL), &(cake_scan_t){.limit = 0}, search_row, &search);
+        err = cake__wal_visit_stored(wal, search_record, &search);
     *out = (cake__stored_group_t){.is_known = search.id != 0, .has_data = search.id != 0 && search.has_entries};
     out->lacks_shards = owners.lacks_shards;
     return err != 0 ? err
