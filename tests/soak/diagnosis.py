@@ -12,11 +12,11 @@ import resource
 import signal
 import subprocess
 import sys
-from collections.abc import Iterator
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent))
 from processes import Cluster, Node, Tls, free_port, main, refused, run, wait_for
 from support.diagnosis import MEMORY, REDIS, diagnose, wait_finding
+from support.disks import small_disk
 from support.redis_client import Client
 
 MIB = 1 << 20
@@ -26,17 +26,6 @@ def prepare(cluster: Cluster, *flags: str) -> Node:
     node = Node(cluster, len(cluster.nodes) + 1, *flags)
     cluster.nodes.append(node)
     return node
-
-
-@contextlib.contextmanager
-def small_disk(node: Node, size_mib: int) -> Iterator[pathlib.Path]:
-    data: pathlib.Path = node.dir / "data"
-    data.mkdir(parents=True)
-    subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={size_mib}m", "none", data], check=True)
-    try:
-        yield data
-    finally:
-        subprocess.run(["umount", "--lazy", data], check=True)
 
 
 def fill(disk: pathlib.Path, free_bytes: int) -> None:
