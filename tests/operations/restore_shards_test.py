@@ -46,7 +46,8 @@ def fill(node):
         assert not isinstance(client(*command.split()), RuntimeError), command
     assert client("FUNCTION", "LOAD", LIBRARY) == b"library"
     succeed(node.run("keyspace", "create", "orders", "--shards", "8", "--replicas", "1"))
-    assert node.put("orders", "order", VALUE).status in (200, 204)
+    for key in "order", *KEYS[:32]:  # Each node gets some of the keys.
+        assert node.put("orders", key, VALUE).status in (200, 204)
 
 
 def read(node):
