@@ -1,5 +1,6 @@
 /* config.c implements `datacake config`, which shows and changes the settings that the cluster stores. */
 #include "client/ask.h"
+#include "client/query.h"
 #include "common/clock.h"
 #include "input/users_file.h"
 
@@ -14,16 +15,6 @@
 #define PROGRESS_MS        1000u
 #define PROGRESS_PAUSE_NS  10000000
 #define POLL_NS            200000000
-
-static const json_t *find_setting(const json_t *response, const char *name)
-{
-    const json_t *list = json_object_get(response, "settings");
-    for (size_t i = 0; i < json_array_size(list); i++) {
-        if (strcmp(text_of(json_array_get(list, i), "name"), name) == 0)
-            return json_array_get(list, i);
-    }
-    return NULL;
-}
 
 static bool is_database(const char *name)
 {
@@ -90,7 +81,7 @@ static int run_show(const args_t *args, const char *name)
 {
     json_t *response;
     int status = ask_settings(args, "GET", "/cluster/settings", NULL, CLIENT_TIMEOUT_MS, &response);
-    const json_t *setting = name == NULL ? NULL : find_setting(response, name);
+    const json_t *setting = name == NULL ? NULL : query_find_setting(response, name);
     if (status == 0 && name != NULL && setting == NULL)
         status =
             fail(args, EXIT_NOT_FOUND, "this node has no setting %s; to list its settings, run: datacake config", name);
@@ -208,10 +199,10 @@ static int ask_with_progress(const args_t *args, const char *method, const char 
 
 static void print_result(const char *name, const json_t *response)
 {
-    const json_t *setting = find_setting(response, name);
+    const json_t *setting = query_find_setting(response, name);
     if (strstr(name, PASSWORD_SETTING) == NULL && setting != NULL)
         printf("%s is now \"%s\"\n", name, text_of(setting, "value"));
-    else if (find_setting(response, "previous-" PASSWORD_SETTING) != NULL && setting != NULL)
+    else if (query_find_setting(response, "previous-" PASSWORD_SETTING) != NULL && setting != NULL)
         printf("Both passwords are valid now. Give the new password to the clients and to the configuration of each\n"
                "node, and then run: datacake config unset previous-" PASSWORD_SETTING "\n");
     else if (strstr(name, PASSWORD_SETTING) != NULL)
@@ -239,7 +230,7 @@ static int run_change(const args_t *args, const char *name, const char *value)
         status = ask_settings(args, method, path.data, sent, CLIENT_TIMEOUT_MS, &response);
     if (status == 0 && !args_has(args, "json"))
         print_result(name, response);
-    const json_t *setting = find_setting(response, name);
+    const json_t *setting = query_find_setting(response, name);
     if (status == 0 && is_database(name) && !args_has(args, "no-wait"))
         status = await_shards(args, strtoll(name + 3, NULL, 10), strstr(text_of(setting, "value"), ",sharded") != NULL,
                               timeout_ms);

@@ -11,34 +11,27 @@
 #include "backup/source.h"
 #include "cli/restore_part.h"
 #include "client/ask.h"
+#include "client/query.h"
 #include "common/clock.h"
+#include "common/phrase.h"
 #include "resp/modes/consistent/leader/for_server.h"
 
 #include <stdio.h>
-#include <stdlib.h>
 #include <time.h>
 
-#define FENCES_PATH    "/cluster/load/databases"
 #define SPREAD_WAIT_MS 300000u
 #define STEADY_MS      2000u /* A node's copy of the layout is about a second old. */
 #define POLL_NS        200000000
 
 /* ---- Waiting for the shards -------------------------------------------------------------------------------------- */
 
-/* The name of a shard's group ends with the number of the shard. */
 static bool has_arrived(const json_t *shard, const json_t *groups)
 {
-    for (size_t i = 0; i < json_array_size(groups); i++) {
-        const json_t *group = json_array_get(groups, i), *members = json_object_get(group, "members");
-        const char *dot = strrchr(text_of(group, "name"), '.');
-        if (dot == NULL || strtoll(dot + 1, NULL, 10) != number_of(shard, "number"))
-            continue;
-        bool are_planned = json_array_size(members) > 0;
-        for (size_t k = 0; k < json_array_size(members); k++)
-            are_planned &= lists_number(shard, "replicas", number_of(json_array_get(members, k), "id"));
-        return are_planned;
-    }
-    return false;
+    const json_t *members = json_object_get(query_find_shard_group(groups, shard), "members");
+    bool are_planned = json_array_size(members) > 0;
+    for (size_t i = 0; i < json_array_size(members); i++)
+        are_planned &= lists_number(shard, "replicas", number_of(json_array_get(members, i), "id"));
+    return are_planned;
 }
 
 static bool has_spread(const json_t *layout, const json_t *groups)
@@ -80,25 +73,6 @@ static int await_shards(const args_t *args)
 }
 
 /* ---- Loading ----------------------------------------------------------------------------------------------------- */
-
-/* A node before version 0.5.0 lacks the route, and has no database that waits. */
-static int find_waiting_dbs(const args_t *args, bool *is_waiting)
-{
-    client_t *client = NULL;
-    response_t response;
-    int status = client_from_args(args, &client);
-    if (status != 0)
-        return status;
-    const int err = client_request(client, "POST", FENCES_PATH, "", 0, NULL, NULL, &response);
-    if (err != 0 || (response.status != 200 && response.status != 404))
-        status = client_fail(args, client, err, &response);
-    json_t *answer = status == 0 ? json_loadb(response.body.data, response.body.len, 0, NULL) : NULL;
-    *is_waiting = number_of(answer, "databases") != 0;
-    json_decref(answer);
-    response_free(&response);
-    client_close(client);
-    return status;
-}
 
 static int change_fences(const args_t *args, const char *verb, uint64_t fence, uint32_t *dbs)
 {
@@ -151,8 +125,8 @@ static int load_contents(contents_t *contents)
     status = status != 0 ? status : change_fences(job->args, "finish", fence, &finished_dbs);
     status = status != 0 ? status : load_each(contents, dbs, 0, &keys);
     if (status == 0)
-        printf("loaded %d sharded databases with %llu keys from %s\n", __builtin_popcount(dbs),
-               (unsigned long long)keys, job->draft.from);
+        printf("loaded %s with %s from %s\n", phrase_count(__builtin_popcount(dbs), "sharded database").text,
+               phrase_count((int64_t)keys, "key").text, job->draft.from);
     return status;
 }
 
@@ -180,14 +154,19 @@ static int load_databases(draft_job_t job)
 int restore_shards_run(const args_t *args)
 {
     draft_job_t job;
-    bool has_databases = false;
+    uint32_t dbs;
+    char why[QUERY_WHY_MAX];
     job_init(&job, args);
     if (args_has(args, "data-dir") || args_has(args, "new-cluster") || args_has(args, "defer-shards"))
         return fail(args, EXIT_USAGE,
                     "--shards loads a running cluster; leave out --data-dir, --new-cluster and --defer-shards");
     int status = source_find(&job);
-    status = status != 0 ? status : find_waiting_dbs(args, &has_databases);
-    if (status == 0 && has_databases)
-        status = load_databases(job);
-    return status != 0 ? status : job_exit_status(restore_keyspaces(&job, has_databases));
+    if (status != 0)
+        return status;
+    if ((status = query_waiting_dbs(args, &dbs, why)) != 0)
+        return fail(args, status, "%s%s", why,
+                    status == EXIT_UNREACHABLE ? "; check that the node is running and that --http is its address"
+                                               : "");
+    status = dbs != 0 ? load_databases(job) : 0;
+    return status != 0 ? status : job_exit_status(restore_keyspaces(&job, dbs != 0));
 }
