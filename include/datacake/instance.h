@@ -94,6 +94,7 @@ CAKE_API int cake_instance_list_settings(cake_instance_t *instance, cake_setting
  * - CAKE_ENOTENOUGHNODES: A majority of the voters is not reachable.
  * - CAKE_EVERSION: A member runs version 0.4.0 or older.
  * - CAKE_EUNCERTAIN: The change may or may not take effect. Repeat the call.
+ * - CAKE_EUNAVAILABLE: The servers are stopping. Repeat the call.
  * - CAKE_EBUSY, CAKE_ETIMEDOUT, CAKE_ENOMEM or CAKE_ECLOSED. */
 CAKE_API int cake_instance_set_setting(cake_instance_t *instance, const char *name, const char *value,
                                        cake_cluster_outcome_t *outcome);

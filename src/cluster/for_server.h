@@ -11,8 +11,16 @@
 #define CAKE__CLUSTER_SETTINGS_MAX      (64u << 10) /* The limit applies to the body. */
 #define CAKE__CLUSTER_SETTINGS_WHY_TEXT 200u
 #define CAKE__SETTINGS_REASON_TEXT      600u /* A server's reason for refusing a change has this size. */
-/* A server changes settings for other nodes through this service (settings_request.h), and publishes this name. */
+/* A server changes settings for other nodes through this service (settings_request.h). From its start on, it also
+ * publishes this name, with one byte that is 1 if the server has a Redis port. */
 #define CAKE__SETTINGS_SERVER "datacake.config"
+/* An instance has an extension with this name, whose argument begins with a cake__port_limits_t. */
+#define CAKE__SETTINGS_FOLLOWER "datacake.settings"
+
+/* The cluster stores these limits of the Redis port. A member is 0 if the cluster stores no value. */
+typedef struct cake__port_limits {
+    uint64_t max_string_bytes, script_timeout_ms;
+} cake__port_limits_t;
 
 typedef struct cake__cluster_settings cake__cluster_settings_t;
 
@@ -55,11 +63,10 @@ void cake__cluster_settings_stop(cake__cluster_settings_t *settings);
 /* Frees the stopped settings, which may be NULL. Call this function before the store closes. */
 void cake__cluster_settings_free(cake__cluster_settings_t *settings);
 
-/* Finds a live server. Returns 0, CAKE_ENOTFOUND, CAKE_ENOMEM or CAKE_ECLOSED. */
-int cake__cluster_settings_find_server(cake_node_t *node, uint16_t *server_id);
-/* Lets that server set a setting, or unset it if `value` is NULL. After an error, `why` may have the reason. */
-int cake__cluster_settings_ask_server(cake_store_t *store, uint16_t server_id, const char *name, const char *value,
-                                      char why[CAKE__SETTINGS_REASON_TEXT]);
+/* Lets a server set a setting, or unset it if `value` is NULL. Sets *has_server, and does nothing if no server is up.
+ * After an error, `why` may have the reason. */
+int cake__cluster_settings_ask_servers(cake_store_t *store, const char *name, const char *value, bool *has_server,
+                                       char why[CAKE__SETTINGS_REASON_TEXT]);
 
 /* These options of the store, the registers and the groups can change while the parts are open. */
 typedef struct cake__cluster_options {
@@ -68,6 +75,7 @@ typedef struct cake__cluster_options {
     uint64_t max_tombstones;
     size_t max_value_bytes;
     bool has_manual_voters;
+    cake__port_limits_t port; /* The next two functions ignore this member. */
 } cake__cluster_options_t;
 
 int cake__cluster_get_options(cake_node_t *node, cake__cluster_options_t *options);

@@ -216,6 +216,9 @@ static const char *describe_error(int err)
         return "a majority of the voters is not reachable, so nothing has changed; run: datacake doctor";
     case CAKE_EUNAVAILABLE:
         return "changing a setting requires registers, which this node does not have; use another node";
+    case CAKE_EDUPLICATE:
+    case CAKE_ENOTJOINED:
+        return "this node is no longer a member of the cluster, so nothing has changed; use another node";
     case CAKE_ETIMEDOUT:
     case CAKE_ECONFLICT:
         return "other changes of settings have delayed this one, and it has not run; try again";

@@ -36,21 +36,6 @@ int cake__settings_read_reply(cake_slice_t reply, char why[CAKE__SETTINGS_REASON
     return -(int)(uint8_t)bytes[0];
 }
 
-int cake__cluster_settings_find_server(cake_node_t *node, uint16_t *server_id)
-{
-    cake_member_t *members;
-    size_t count, at = 0;
-    const int err = cake_node_members(node, &members, &count);
-    if (err != 0)
-        return err;
-    while (at < count && (members[at].status != CAKE_ALIVE ||
-                          !cake__node_publishes(node, members[at].node_id, CAKE__SETTINGS_SERVER)))
-        at++;
-    *server_id = at < count ? members[at].node_id : 0;
-    cake_members_free(members);
-    return at < count ? 0 : CAKE_ENOTFOUND;
-}
-
 static void on_reply(cake_reply_t *reply, void *arg)
 {
     request_t *request = arg;
@@ -65,20 +50,49 @@ static int send_request(void *arg)
                                  CAKE__SETTINGS_REQUEST_MS, on_reply, request, NULL);
 }
 
-int cake__cluster_settings_ask_server(cake_store_t *store, uint16_t server_id, const char *name, const char *value,
-                                      char why[CAKE__SETTINGS_REASON_TEXT])
+/* Sets *is_final unless another server may succeed. A change can be repeated, even if it has already taken effect. */
+static int ask_server(request_t request, bool *is_final, char why[CAKE__SETTINGS_REASON_TEXT])
+{
+    int err = cake__run_and_wait(request.store->env, send_request, &request, &request.gate);
+    const int call_err = err != 0 ? err : cake_reply_err(request.reply);
+    if (err == 0)
+        err = cake__settings_read_reply(call_err == 0 ? cake_reply_body(request.reply) : cake__slice("", 0), why);
+    *is_final = call_err != CAKE_ECONNECTION && call_err != CAKE_EUNAVAILABLE && err != CAKE_EUNAVAILABLE;
+    cake_reply_free(request.reply);
+    return err;
+}
+
+static bool is_server(cake_node_t *node, const cake_member_t *member, bool has_redis_port)
+{
+    uint8_t value = 0;
+    size_t len = sizeof value;
+    return cake__member_is_live(member) &&
+           cake_node_published(node, member->node_id, CAKE__SETTINGS_SERVER, &value, &len) == 0 &&
+           value == has_redis_port;
+}
+
+/* The servers with a Redis port come first, because the others lack some settings. */
+int cake__cluster_settings_ask_servers(cake_store_t *store, const char *name, const char *value, bool *has_server,
+                                       char why[CAKE__SETTINGS_REASON_TEXT])
 {
     char author[32];
+    cake_member_t *members = NULL;
+    size_t count = 0;
     cake__buf_t body = {.alloc = cake__alloc_or_default(NULL)};
     const cake_slice_t text = cake__slice_str(value != NULL ? value : "");
     (void)snprintf(author, sizeof author, "the program on node %u", cake_node_id(store->node));
     cake__settings_put_request(&body, author, cake__slice_str(name), value != NULL ? &text : NULL);
-    request_t request = {store, server_id, cake__buf_slice(&body)};
-    int err = body.err != 0 ? body.err : cake__run_and_wait(store->env, send_request, &request, &request.gate);
-    if (err == 0)
-        err = cake__settings_read_reply(
-            cake_reply_err(request.reply) == 0 ? cake_reply_body(request.reply) : cake__slice("", 0), why);
-    cake_reply_free(request.reply);
+    int err = body.err != 0 ? body.err : cake_node_members(store->node, &members, &count);
+    bool is_final = err != 0;
+    *has_server = false;
+    for (size_t i = 0; !is_final && i < 2 * count; i++) {
+        const cake_member_t *member = &members[i % count];
+        if (!is_server(store->node, member, i < count))
+            continue;
+        *has_server = true;
+        err = ask_server((request_t){store, member->node_id, cake__buf_slice(&body)}, &is_final, why);
+    }
+    cake_members_free(members);
     if (body.len > 0) /* The value may be a password. */
         explicit_bzero(body.data, body.len);
     cake__buf_free(&body);

@@ -13,7 +13,8 @@
 #include "cluster/for_server.h"
 
 #define CAKE__SETTINGS_REQUEST_PATH "/" CAKE__SETTINGS_SERVER "/change"
-#define CAKE__SETTINGS_REQUEST_MS   600000u /* A change of a mode moves all keys of a database before it replies. */
+#define CAKE__SETTINGS_REQUEST_MS                                                                                      \
+    60000u /* This time covers the check of a backup location, of the nodes, and the write. */
 
 /* The pointer `value` is NULL for a request that unsets the setting. */
 void cake__settings_put_request(cake__buf_t *out, const char *author, cake_slice_t name, const cake_slice_t *value);

@@ -4,6 +4,7 @@
 #include "datadir/json.h"
 #include "datadir/settings/for_server.h"
 #include "node/node.h"
+#include "resp/server/for_server.h"
 
 #define RETRY_MS 1000u
 
@@ -33,8 +34,7 @@ static int read_value(const char *const *columns, void *arg)
     if (columns[0] == NULL || columns[1] == NULL)
         return CAKE_ECORRUPT;
     const cake__flag_t *flag = cake__flag_find(columns[0]);
-    if (flag != NULL && flag->kind == CAKE__FLAG_OPTION &&
-        !cake__flag_read_option(flag, columns[1], &follower->options, rule))
+    if (cake__flag_is_option(flag) && !cake__flag_read_option(flag, columns[1], &follower->options, rule))
         cake__log(follower->log, CAKE_LOG_WARN, "this node ignores the cluster setting %s, because it must be %s",
                   flag->name, rule);
     return 0;
@@ -57,6 +57,16 @@ static void store_next(void *arg)
 
 /* ---- On the event loop ------------------------------------------------------------------------------------------- */
 
+static int apply_options(cake__settings_follower_t *follower)
+{
+    const int err = cake__cluster_set_options(follower->node, follower->options);
+    follower->port_limits = follower->options.port;
+#ifdef CAKE__HAS_REDIS
+    cake__redis_follow_limits(follower->node);
+#endif
+    return err;
+}
+
 static void end_attempt(cake__settings_follower_t *follower, int err)
 {
     if (err == 0)
@@ -75,7 +85,7 @@ static void on_stored(void *arg)
     follower->is_working = false;
     if (follower->stopped != NULL)
         return;
-    int err = follower->err != 0 ? follower->err : cake__cluster_set_options(follower->node, follower->options);
+    int err = follower->err != 0 ? follower->err : apply_options(follower);
     if (err == 0)
         err = cake__cluster_settings_confirm(follower->replica, follower->next.revision);
     end_attempt(follower, err);
@@ -141,7 +151,7 @@ static void stop_extension(cake_node_t *node, void *arg, cake_event_fn stopped, 
 
 int cake__settings_follower_start(cake__settings_follower_t *follower)
 {
-    static const cake_extension_t extension = {"datacake.settings", start_extension, stop_extension};
+    static const cake_extension_t extension = {CAKE__SETTINGS_FOLLOWER, start_extension, stop_extension};
     follower->timer = CAKE_TIMER_INIT(on_timer, follower);
     int err = cake__cluster_get_options(follower->node, &follower->configured);
     if (err == 0 && follower->dir != NULL)
@@ -149,6 +159,7 @@ int cake__settings_follower_start(cake__settings_follower_t *follower)
     err = err == CAKE_ENOTFOUND ? 0 : err;
     if (err == 0 && follower->next.revision != 0 && (err = read_options(follower)) == 0)
         err = cake__cluster_set_options(follower->node, follower->options);
+    follower->port_limits = follower->options.port;
     if (err == 0)
         err = cake_node_add_extension(follower->node, &extension, follower);
     if (err != 0)

@@ -1,5 +1,5 @@
 /* follower.h lets an instance follow the cluster settings. The follower is an extension of the node. It writes each new
- * copy to the data directory on a worker lane, applies the settings of the kind CAKE__FLAG_OPTION, and then confirms
+ * copy to the data directory on a worker lane, applies the options (cake__flag_is_option), and then confirms
  * the copy. The other values only concern servers. */
 #ifndef CAKE_DATADIR_FOLLOWER_H
 #define CAKE_DATADIR_FOLLOWER_H
@@ -15,6 +15,7 @@ typedef struct cake__owned_settings {
 
 /* Only the event loop thread changes a follower. The instance owns its memory. */
 typedef struct cake__follower {
+    cake__port_limits_t port_limits; /* The Redis port reads this member, which must be first. */
     cake_node_t *node;
     cake_store_t *store;
     const cake_log_t *log;
@@ -41,8 +42,8 @@ typedef struct cake__follower {
 /* This is a cake__settings_copy_fn that replaces a cake__owned_settings_t. Returns 0 or CAKE_ENOMEM. */
 int cake__owned_settings_set(cake__settings_copy_t copy, void *owned);
 
-/* Applies the copy in the data directory, and starts to follow the cluster. The caller has set the first four members
- * and zeroed the others. Returns 0, or an error of cake__settings_file_read or of the node. */
+/* Applies the copy in the data directory, and starts to follow the cluster. The caller has set node, store, log and
+ * dir, and has zeroed the other members. Returns 0, or an error of the file or of the node. */
 int cake__settings_follower_start(cake__settings_follower_t *follower);
 
 #endif

@@ -206,7 +206,8 @@ static int follow_settings(opening_t *opening)
 {
     cake__instance_t *instance = opening->instance;
     const char *dir = instance->has_directory ? instance->directory.path : NULL;
-    instance->follower = (cake__settings_follower_t){instance->parts.node, instance->parts.store, &instance->log, dir};
+    instance->follower = (cake__settings_follower_t){
+        .node = instance->parts.node, .store = instance->parts.store, .log = &instance->log, .dir = dir};
     const int err = cake__settings_follower_start(&instance->follower);
     if (err != CAKE_ECORRUPT)
         return explain(opening, "settings", err);

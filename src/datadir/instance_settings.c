@@ -1,7 +1,7 @@
 /* instance_settings.c lists and changes the cluster settings for a program.
  *
  * A server knows all settings, and lets the other servers check a value. A change therefore goes to a server if one is
- * up. Otherwise, the instance itself stores the options of its parts and the settings of its consistent databases. */
+ * up, unless it is a command of the node's own consistent databases. Otherwise, the instance checks and writes it. */
 #include "datadir/instance.h"
 
 #include "base/number.h"
@@ -181,30 +181,30 @@ static int change_option(const cake__instance_t *instance, const cake__flag_t *f
     return err == CAKE_EBUSY ? CAKE_ECONFLICT : err;
 }
 
-static int change_without_server(const cake__instance_t *instance, const char *name, const char *value, char *why)
+static int change_setting(const cake__instance_t *instance, const char *name, const char *value, char *why)
 {
     const cake__flag_t *flag = cake__flag_find(name);
-    if (flag != NULL && flag->kind == CAKE__FLAG_OPTION)
+    bool has_server = false;
+    int err = change_dataset(instance, name, value, why);
+    if (err != CAKE_ENOTFOUND)
+        return err;
+    err = cake__cluster_settings_ask_servers(instance->parts.store, name, value, &has_server, why);
+    if (err != 0 || has_server)
+        return err;
+    if (cake__flag_is_option(flag))
         return change_option(instance, flag, value, why);
-    const int err = change_dataset(instance, name, value, why);
-    if (err == CAKE_ENOTFOUND)
-        (void)snprintf(why, CAKE__SETTINGS_REASON_TEXT,
-                       "this node has no setting %.60s, and no server is up that could have it", name);
-    return err;
+    (void)snprintf(why, CAKE__SETTINGS_REASON_TEXT,
+                   "this node has no setting %.60s, and no server is up that could have it", name);
+    return CAKE_ENOTFOUND;
 }
 
 int cake_instance_set_setting(cake_instance_t *parts, const char *name, const char *value,
                               cake_cluster_outcome_t *outcome)
 {
     cake_cluster_outcome_t result = {0};
-    uint16_t server_id = 0;
     if (parts == NULL || name == NULL || !cake__outcome_is_valid(outcome))
         return CAKE_EINVAL;
-    int err = cake__cluster_settings_find_server(parts->node, &server_id);
-    if (err == 0)
-        err = cake__cluster_settings_ask_server(parts->store, server_id, name, value, result.message);
-    else if (err == CAKE_ENOTFOUND)
-        err = change_without_server((const cake__instance_t *)parts, name, value, result.message);
+    const int err = change_setting((const cake__instance_t *)parts, name, value, result.message);
     if (err == 0)
         result.message[0] = '\0';
     return cake__outcome_deliver(&result, err, outcome);

@@ -110,21 +110,31 @@ def test_config_reads_and_changes_the_cluster_settings(cluster: Cluster) -> None
         client, other = Client(first.port), Client(second.port)
         assert client("CONFIG", "SET", "proto-max-bulk-len", 16 << 20) == b"OK"
         assert settings_of(first)["max-value-mib"]["source"] == "default"
-        assert client("CONFIG", "SET", "Backup-Keep", 30) == client("CONFIG", "SET", "proto-max-bulk-len", "1mb") == b"OK"
-        assert other("CONFIG", "GET", "backup-*") == [b"backup-every", b"24h", b"backup-keep", b"30"]
+        assert client("CONFIG", "SET", "Replace-After", 30) == b"OK"
+        assert client("CONFIG", "SET", "proto-max-bulk-len", "1mb") == b"OK"
+        assert other("CONFIG", "GET", "replace-*", "backup-*", "db.*") == [b"replace-after", b"30"]
         assert other("CONFIG", "GET", "proto-max-bulk-len") == [b"proto-max-bulk-len", b"1048576"]
         assert settings_of(second)["max-value-mib"] == {"value": "1", "source": "cluster"}
-        for words, reason in [(("backup-keep", 0), "from 1 to 100000"), (("backup-keep", "1\0"), "one line"),
-                              (("backup-to", cluster.dir), "immutable"), (("proto-max-bulk-len", "x"), "memory value"),
-                              (("backup-keep", 1, "maxmemory", 1), "a command of its own")]:
+        for words, reason in [(("replace-after", 0), "from 1 to 31536000"), (("replace-after", "1\0"), "one line"),
+                              (("backup-to", cluster.dir), "datacake config"), (("db.1", "data"), "datacake config"),
+                              (("proto-max-bulk-len", "x"), "memory value"),
+                              (("replace-after", 1, "maxmemory", 1), "a command of its own")]:
             assert reason in str(client("CONFIG", "SET", *words))
-        assert [client("MULTI"), client("CONFIG", "SET", "backup-keep", 2)] == [b"OK", b"QUEUED"]
+        assert [client("MULTI"), client("CONFIG", "SET", "replace-after", 2)] == [b"OK", b"QUEUED"]
         assert "outside a transaction" in str(client("EXEC"))
-        assert change(second, "get", "backup-keep") == "30\n" and change(second, "get", "maxmemory") == "0\n"
-        first.wait_log("a Redis client has set the setting backup-keep")
+        assert change(second, "get", "replace-after") == "30\n" and change(second, "get", "maxmemory") == "0\n"
+        first.wait_log("the Redis user default has set the setting replace-after")
 
         assert client("CONFIG", "REWRITE") == client("CONFIG", "SET", "slowlog-max-len", 5) == b"OK"
         assert "slowlog-max-len lasts only until" in str(client("CONFIG", "REWRITE"))
+
+
+def test_a_node_starts_with_a_value_that_it_could_not_refuse(cluster: Cluster) -> None:
+    with Redis(cluster, "a") as node:
+        node.on_port().wait_log("is ready")
+        change(node, "set", "max-value-mib", "40")
+        node.kill()
+        node.on_port("--max-body-mib", "20").wait_log("using --max-body-mib 40")
 
 
 def test_a_rotation_ends_only_when_all_nodes_are_up(cluster: Cluster) -> None:

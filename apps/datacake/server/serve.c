@@ -148,6 +148,8 @@ static int start_node(server_t *server)
     config.env = server->env;
     int err = cake_node_start(&config, &server->node);
     security_wipe(&server->security);
+    if (err == 0)
+        err = cake_node_publish(server->node, CAKE__SETTINGS_SERVER, &(uint8_t){redis_is_enabled(&server->redis)}, 1);
     /* Opening the data can take minutes. Until then, the inventory of the groups must not pass over this node. */
     if (err == 0 && (server->redis.consistent_dbs != 0 || server->redis.keeps_groups))
         err = cake_node_publish(server->node, CAKE_GROUPS_PUBLISHED, "", 1);

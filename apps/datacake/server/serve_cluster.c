@@ -214,13 +214,13 @@ static int apply_redis_flags(server_t *server, const server_t *candidate, const 
     return err;
 }
 
-/* A Redis client must neither learn nor choose where the node writes files, so CONFIG lacks backup-to. */
+/* CONFIG lacks the modes and the backups, with which a Redis client could reach other keyspaces and files. */
 static int offer_to_clients(cake_redis_t *redis, const args_t *args)
 {
     text_t pairs = TEXT_INIT(0);
     CLUSTER_SETTINGS_FOR_EACH(setting)
     {
-        if (setting->flag == NULL || strcmp(setting->name, "backup-to") == 0)
+        if (!cake__flag_is_option(setting->flag))
             continue;
         text_append(&pairs, setting->name, strlen(setting->name) + 1);
         (void)cluster_setting_read(setting, args, &pairs);

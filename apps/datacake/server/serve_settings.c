@@ -76,6 +76,13 @@ int server_read_cluster_flags(server_t *server)
     server->redis.max_string_mib = server->max_value_mib;
     server->redis.keeps_groups = server->merged.keeps_groups;
     server->redis.stored_dbs = server->merged.stored_dbs;
+    /* The node may have been down when the cluster stored the value. A candidate has no applied values. */
+    if (json_object_get(server->settings.applied.values, "max-value-mib") != NULL &&
+        server->max_body_mib << 20 < server->options.max_value_bytes) {
+        server->max_body_mib = server->options.max_value_bytes >> 20;
+        log_line(&server->log, CAKE_LOG_WARN, "using --max-body-mib %llu, which the stored max-value-mib requires",
+                 (unsigned long long)server->max_body_mib);
+    }
     if (server->max_body_mib << 20 < server->options.max_value_bytes)
         return fail(args, EXIT_USAGE, "--max-body-mib must be at least --max-value-mib");
     return backup_schedule_read(args, &server->backups) != 0 ? EXIT_USAGE : redis_read(args, &server->redis);

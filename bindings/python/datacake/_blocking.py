@@ -286,6 +286,7 @@ class Node:
         """Store a setting in the cluster, and wait until all live nodes have applied it.
 
         The names and values are those of ``datacake config``. A stored value overrides the arguments of every node.
+        The change continues if the call is interrupted, and :meth:`close` waits up to a minute for its end.
 
         :raises InvalidError: The value is invalid, or a node could not honor it.
         :raises NotFoundError: The setting does not exist, or it applies only to servers and no server is up.

@@ -108,7 +108,7 @@ def read_database_shards(runtime: Runtime) -> DatabaseShards:
 
 
 def read_shard_check(runtime: Runtime) -> ShardCheck:
-    with _report(runtime, "redis_read_shard_check", lib.on_shard_check, "the shard check of this node") as report:
+    with _report(runtime, "redis_read_shard_check", lib.on_shard_check, "no shard check has been started") as report:
         check = report.check
         rows = [check.rejections[i] for i in range(check.rejection_count)]
         return ShardCheck(check.db, check.is_running, check.commands,

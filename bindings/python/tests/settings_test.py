@@ -21,6 +21,10 @@ def is_paused(url):
     return json.loads(run("shards", "--json", f"--http={url}"))["paused"]
 
 
+def read_limit(node, name):
+    return int(node.database().execute("CONFIG", "GET", name)[1])
+
+
 class Settings(unittest.TestCase):
     def assert_limited(self, node):
         self.assertRaises(datacake.TooBigError, node.keyspace("files", level=datacake.Level.NONE).put, "large", LARGE)
@@ -94,3 +98,25 @@ class Settings(unittest.TestCase):
             node.set_setting("db.1", "cache")
             stored = {name: setting.value for name, setting in node.settings().items() if setting.stored}
             self.assertEqual(stored, {"backup-keep": "30", "max-value-mib": "1", "db.1": "cache"})
+
+    def test_the_port_of_a_program_keeps_its_modes_and_follows_the_limits(self):
+        with contextlib.ExitStack() as stack:
+            root = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory()))
+            url = stack.enter_context(server(root / "server", "sqlite"))
+            seed = json.loads(run("members", "--json", f"--http={url}"))["members"][0]["address"]
+            run("config", "set", "max-value-mib", "100", f"--http={url}")
+            options = {"cluster": "shop", "data": root / "program", "redis": "127.0.0.1:0"}
+            with open_node(8, seed, **options) as learner:
+                learner.wait(timeout=PATIENCE)
+                eventually(lambda: read_limit(learner, "proto-max-bulk-len") == 100 << 20)
+            node = stack.enter_context(open_node(8, seed, **options))
+            node.wait(timeout=PATIENCE)
+            self.assertEqual(read_limit(node, "proto-max-bulk-len"), 100 << 20)
+            run("wait", f"--http={url}")
+            eventually(lambda: node.published("datacake.config"))
+            node.set_setting("redis-script-timeout-ms", 700)
+            self.assertEqual(read_limit(node, "lua-time-limit"), 700)
+            node.unset_setting("redis-script-timeout-ms")
+            self.assertEqual(read_limit(node, "lua-time-limit"), 5000)
+            for name, value in ("db.1", "cache"), ("db.0", "consistent,sharded"):
+                self.assertRaisesRegex(datacake.ConflictError, "node 8 is a program", node.set_setting, name, value)

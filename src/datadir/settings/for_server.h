@@ -4,6 +4,7 @@
 #define CAKE_DATADIR_SETTINGS_FOR_SERVER_H
 
 #include <stdbool.h>
+#include <stddef.h>
 #include <stdint.h>
 
 #define CAKE__KEY_VARIABLE   "DATACAKE_CLUSTER_KEY"
@@ -12,8 +13,8 @@
 /* This enum says whether the cluster can store a value in place of a flag, and how that value applies. */
 typedef enum cake__flag_kind {
     CAKE__FLAG_NODE,             /* The flag belongs to one node, or to another command. */
-    CAKE__FLAG_OPTION,           /* The flag is a member of cake__cluster_options_t, which programs follow too. */
-    CAKE__FLAG_PORT,             /* The flag is a limit of the server's Redis port. */
+    CAKE__FLAG_OPTION,           /* The flag is an option of the store, the registers or the groups. */
+    CAKE__FLAG_PORT,             /* The flag is a limit of the Redis port. */
     CAKE__FLAG_BACKUP,           /* The flag belongs to the backup schedule. */
     CAKE__FLAG_PREFIXES,         /* The flag repeats. Its setting separates the prefixes with spaces. */
     CAKE__FLAG_DATABASE,         /* Each database has a setting. */
@@ -49,11 +50,17 @@ int cake__flag_read_number(const char *name, const char *text, uint64_t least, u
 
 struct cake__cluster_options;
 
-/* Gives the options the value of a flag of the kind CAKE__FLAG_OPTION. If the text is invalid, the function returns
+/* Returns whether the flag, which may be NULL, is in cake__cluster_options_t. Instances follow such flags. */
+static inline bool cake__flag_is_option(const cake__flag_t *flag)
+{
+    return flag != NULL && (flag->kind == CAKE__FLAG_OPTION || flag->kind == CAKE__FLAG_PORT);
+}
+
+/* Gives the options the value of a flag that cake__flag_is_option accepts. If the text is invalid, the function returns
  * false, and `rule` completes the sentence "The value must be". */
 bool cake__flag_read_option(const cake__flag_t *flag, const char *text, struct cake__cluster_options *options,
                             char rule[CAKE__FLAG_RULE_TEXT]);
-/* Writes the value that the options have for such a flag. */
+/* Writes the value that the options have for a flag of the kind CAKE__FLAG_OPTION. */
 void cake__flag_format_option(const cake__flag_t *flag, const struct cake__cluster_options *options,
                               char out[CAKE__FLAG_RULE_TEXT]);
 

@@ -44,8 +44,14 @@ int cake__flag_read_number(const char *name, const char *text, uint64_t least, u
 
 static bool is_named(const cake__flag_t *flag, const char *name)
 {
-    CAKE_ASSERT(flag->kind == CAKE__FLAG_OPTION);
+    CAKE_ASSERT(cake__flag_is_option(flag));
     return strcmp(flag->name, name) == 0;
+}
+
+static void limit_values(cake__cluster_options_t *options, uint64_t mib)
+{
+    options->max_value_bytes = (size_t)cake__min_u64(mib, DOCUMENT_MAX_MIB) << 20;
+    options->port.max_string_bytes = mib << 20;
 }
 
 bool cake__flag_read_option(const cake__flag_t *flag, const char *text, cake__cluster_options_t *options,
@@ -67,8 +73,10 @@ bool cake__flag_read_option(const cake__flag_t *flag, const char *text, cake__cl
         options->replace_after_ms = options->replace_replicas_after_ms = number * 1000;
     else if (is_named(flag, "max-tombstones"))
         options->max_tombstones = number;
+    else if (is_named(flag, "redis-script-timeout-ms"))
+        options->port.script_timeout_ms = number;
     else
-        options->max_value_bytes = (size_t)cake__min_u64(number, DOCUMENT_MAX_MIB) << 20;
+        limit_values(options, number);
     return true;
 }
 

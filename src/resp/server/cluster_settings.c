@@ -4,7 +4,10 @@
 #include "base/number.h"
 #include "cluster/settings_request.h"
 #include "resp/session/commands.h"
+#include "resp/session/rights.h"
 #include "store/frontend.h"
+
+#include <stdio.h>
 
 #define MIB (UINT64_C(1) << 20)
 
@@ -76,7 +79,7 @@ static void start_change(cake__resp_call_t *call)
     const cake__resp_server_t *server = cake__client_of(call)->server;
     cake__buf_t body = {.alloc = server->alloc};
     cake_slice_t value = call->argv[3];
-    char mib[CAKE__INTEGER_TEXT];
+    char mib[CAKE__INTEGER_TEXT], author[80];
     uint64_t bytes;
     if (is_value_limit(call->argv[2]) && !cake__parse_size(value, &bytes)) {
         reply_refusal(call, "argument must be a memory value");
@@ -84,7 +87,8 @@ static void start_change(cake__resp_call_t *call)
     }
     if (is_value_limit(call->argv[2]))
         value = cake__slice(mib, cake__number_text((int64_t)(bytes / MIB + (bytes % MIB != 0)), mib));
-    cake__settings_put_request(&body, "a Redis client", cake__slice_str(find_name(server, call->argv[2])), &value);
+    (void)snprintf(author, sizeof author, "the Redis user %s", cake__user_name(cake__session_of(call)));
+    cake__settings_put_request(&body, author, cake__slice_str(find_name(server, call->argv[2])), &value);
     (void)cake__query_start_locally(call, CAKE__SETTINGS_REQUEST_PATH, &body, CAKE__SETTINGS_REQUEST_MS);
     cake__buf_free(&body);
 }

@@ -1,6 +1,6 @@
-/* cluster_settings.h lets CONFIG read and change the cluster settings of a server, besides those of the consistent
- * databases. The server gives the port the current values (cake__redis_set_cluster_settings). A change is a request to
- * the port's own node (cluster/settings_request.h), so the server checks and stores it like any other change. */
+/* cluster_settings.h lets CONFIG read and change the cluster settings that a server offers to it, with their current
+ * values (cake__redis_set_cluster_settings). A change is a request to the port's own node (cluster/settings_request.h),
+ * so the server checks and stores it like any other change. */
 #ifndef CAKE_RESP_SERVER_CLUSTER_SETTINGS_H
 #define CAKE_RESP_SERVER_CLUSTER_SETTINGS_H
 

@@ -136,7 +136,7 @@ static const char *set_one(const cake__resp_client_t *client, cake_slice_t name,
         return NULL;
     if (cake__is_cluster_setting(client->server, name))
         return "the setting belongs to the whole cluster, so set it with a command of its own, outside a transaction";
-    return "can't set immutable config: use the flags or the configuration file of datacake serve";
+    return "can't set immutable config: use datacake config, or the flags or the configuration file of the node";
 }
 
 /* Replies with an error, and returns false, unless all pairs of CONFIG SET are valid. */

@@ -107,6 +107,14 @@ typedef struct cake__redis_limits {
 /* Replaces the options with the same names. The call blocks. Returns 0 or CAKE_ECLOSED. */
 int cake__redis_set_limits(cake_redis_t *redis, cake__redis_limits_t limits);
 
+/* Gives the port of an instance the limits that the cluster stores, in place of its options. The function runs on the
+ * event loop thread, and does nothing if the node has no port or is no instance. */
+void cake__redis_follow_limits(cake_node_t *node);
+
+/* Returns how a member serves a database: "consistent", "consistent,sharded", "strong", or "data", which includes the
+ * mode cache. Returns NULL if the member does not serve the database. Any thread may call this function. */
+const char *cake__redis_published_mode(cake_node_t *node, uint16_t node_id, unsigned db);
+
 /* Checks and describes the users. Returns 0 or CAKE_EPARSE. */
 int cake__redis_check_acl(const cake__redis_acl_t *acl, cake__redis_acl_summary_t *summary);
 /* Replaces the configured users. A connection closes if its user is gone or rejects its password. The call blocks.

@@ -298,6 +298,14 @@ static void on_membership(void *server, cake_membership_kind_t kind, const cake_
     compare_modes(server);
 }
 
+const char *cake__redis_published_mode(cake_node_t *node, uint16_t node_id, unsigned db)
+{
+    const node_modes_t modes = read_modes(node, node_id);
+    if ((modes.consistent_dbs >> db & 1) != 0)
+        return (modes.sharded_dbs >> db & 1) != 0 ? "consistent,sharded" : "consistent";
+    return (modes.served_dbs >> db & 1) == 0 ? NULL : (modes.strong_dbs >> db & 1) != 0 ? "strong" : "data";
+}
+
 typedef struct {
     cake__resp_server_t *server;
     uint32_t sharded_dbs;

@@ -195,6 +195,8 @@ static int take_options(cake__resp_server_t *server, const cake_redis_options_t 
     if (options->max_string_bytes > server->store->options.max_value_bytes)
         server->context.max_string_bytes = options->max_string_bytes;
     server->context.script_timeout_ms = options->script_timeout_ms != 0 ? (int64_t)options->script_timeout_ms : 5000;
+    server->configured_limits =
+        (cake__port_limits_t){options->max_string_bytes, (uint64_t)server->context.script_timeout_ms};
     if (cake__protection_init(server, options) != 0 || (options->is_private && options->consistent_dbs != 0) ||
         cake__listeners_init(&server->listeners, server->store->env, options) != 0 ||
         options->max_string_bytes > CAKE_REDIS_STRING_MAX ||
@@ -260,6 +262,8 @@ static int open_on_loop(void *arg)
     opening_t *opening = arg;
     int err = cake_node_add_extension(opening->server->store->node, extension_of(opening->server), opening->server);
     opening->is_added = err == 0;
+    if (err == 0)
+        cake__redis_follow_limits(opening->server->store->node);
     return err != 0 ? err : cake__merging_start_evictor(&opening->server->merging);
 }
 

@@ -23,6 +23,7 @@
 #ifndef CAKE_RESP_SERVER_SERVER_H
 #define CAKE_RESP_SERVER_SERVER_H
 
+#include "cluster/for_server.h"
 #include "resp/modes/strong/strong.h"
 #include "resp/server/client.h"
 #include "resp/server/cluster/cluster.h"
@@ -62,6 +63,8 @@ typedef struct cake__resp_server {
     void (*shut_down)(void);      /* The function may be NULL. */
     cake__buf_t cluster_settings; /* These are the pairs of cake__redis_set_cluster_settings. */
     const char *local_change;     /* CONFIG SET has changed this setting on this node alone, unless it is NULL. */
+    cake__port_limits_t configured_limits; /* The port was opened with these limits. */
+    uint64_t stored_timeout_ms;            /* cake__redis_follow_limits has last seen this stored script timeout. */
     uint64_t last_id;
     uint64_t accepted; /* So many clients have connected. */
     uint64_t rejected; /* So many connections have exceeded max_clients. */

@@ -2,6 +2,7 @@
 
 #include <stdio.h>
 
+#include "node/node.h"
 #include "resp/session/events.h"
 #include "resp/session/tracking.h"
 #include "storage/storage.h"
@@ -370,4 +371,21 @@ int cake__redis_set_limits(cake_redis_t *redis, cake__redis_limits_t limits)
     limits_change_t change = {(cake__resp_server_t *)redis, limits};
     CAKE_ASSERT(limits.max_string_bytes <= CAKE_REDIS_STRING_MAX && limits.script_timeout_ms != 0);
     return cake__store_run(change.server->store, set_limits, &change);
+}
+
+/* The change of another setting must not undo a CONFIG SET lua-time-limit. */
+void cake__redis_follow_limits(cake_node_t *node)
+{
+    const cake__port_limits_t *stored = cake__node_extension_arg(node, CAKE__SETTINGS_FOLLOWER);
+    cake__resp_server_t *server = cake__node_extension_arg(node, CAKE__RESP_EXTENSION);
+    if (stored == NULL || server == NULL)
+        return;
+    const cake__port_limits_t *configured = &server->configured_limits;
+    const uint64_t timeout_ms =
+        stored->script_timeout_ms != 0 ? stored->script_timeout_ms : configured->script_timeout_ms;
+    const cake__redis_limits_t limits = {
+        stored->max_string_bytes != 0 ? stored->max_string_bytes : configured->max_string_bytes, timeout_ms,
+        stored->script_timeout_ms != server->stored_timeout_ms ? timeout_ms : 0};
+    server->stored_timeout_ms = stored->script_timeout_ms;
+    (void)set_limits(&(limits_change_t){server, limits});
 }

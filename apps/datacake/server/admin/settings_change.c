@@ -3,6 +3,7 @@
 #include "backup/catalog.h"
 #include "common/json_fields.h"
 #include "conversion/record.h"
+#include "resp/server/for_server.h"
 #include "server/admin/collect.h"
 
 #include <assert.h>
@@ -172,9 +173,46 @@ json_t *settings_serve_check(http_t *http, const json_t *body)
     return json_pack("{s:I,s:s*}", "revision", (json_int_t)revision, "problem", is_fit ? NULL : problem);
 }
 
+/* A server publishes the first name from its start on, and older versions publish the second name. */
+static bool is_program(cake_node_t *node, uint16_t node_id)
+{
+    return cake_node_published(node, node_id, CAKE__SETTINGS_SERVER, NULL, &(size_t){0}) == CAKE_ENOTFOUND &&
+           cake_node_published(node, node_id, "http", NULL, &(size_t){0}) == CAKE_ENOTFOUND;
+}
+
+/* Names the mode of a value as cake__redis_published_mode does. */
+static const char *name_mode(const char *value)
+{
+    if (strncmp(value, "consistent", strlen("consistent")) == 0)
+        return strstr(value, ",sharded") != NULL ? "consistent,sharded" : "consistent";
+    return strncmp(value, "strong", strlen("strong")) == 0 ? "strong" : "data";
+}
+
+/* The Redis port of a program keeps the modes of its options, and would stop serving beside another mode. */
+static int judge_program(const change_t *change, uint16_t node_id)
+{
+    const http_options_t *options = &change->http->options;
+    if (change->setting->kind != CAKE__FLAG_DATABASE || !is_program(options->node, node_id))
+        return 0;
+    const unsigned db = cluster_setting_db(change->setting);
+    const char *served = cake__redis_published_mode(options->node, node_id, db);
+    text_t value = TEXT_INIT(0);
+    if (change->value != NULL)
+        text_add(&value, change->value);
+    else
+        (void)cluster_setting_read(change->setting, options->settings->flags, &value);
+    const bool differs = served != NULL && value.len > 0 && strcmp(served, name_mode(value.data)) != 0;
+    const int err = value.failed ? CAKE_ENOMEM : 0;
+    text_free(&value);
+    return !differs ? err
+                    : refuse(change, CAKE_ECONFLICT,
+                             "node %u is a program whose options give database %u the mode %s, so nothing has changed; "
+                             "first restart that program with the new mode, or without that database",
+                             node_id, db, served);
+}
+
 /* Returns CAKE_EBUSY if the node may still pass. A node that misses the end of a rotation could not return. A node
- * without the check is starting, or is a program, which accepts every valid value, or runs an old version. The write
- * refuses the last case. */
+ * without the check is starting, is a program, or runs an old version, and the write refuses the last case. */
 static int judge_node(const change_t *change, const survey_node_t *node)
 {
     const unsigned id = node->member.node_id;
@@ -189,8 +227,10 @@ static int judge_node(const change_t *change, const survey_node_t *node)
         return refuse(change, CAKE_ENOTENOUGHNODES,
                       "node %u is down, and would be locked out; start it, or remove it with: datacake forget %u", id,
                       id);
-    if (node->outcome == SURVEY_DOWN || (node->outcome == SURVEY_UNSUPPORTED && !needs_key))
+    if (node->outcome == SURVEY_DOWN)
         return 0;
+    if (node->outcome == SURVEY_UNSUPPORTED && !needs_key)
+        return judge_program(change, node->member.node_id);
     if (node->outcome != SURVEY_RECEIVED)
         return refuse(change, CAKE_EBUSY,
                       "node %u has not checked the change, so it was not made; run: datacake doctor", id);

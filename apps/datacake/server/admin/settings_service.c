@@ -30,8 +30,11 @@ static int change_requested(http_t *http, cake_slice_t body, char why[ARGS_MESSA
     return err;
 }
 
+/* CAKE_ECLOSED would tell the caller that its own node has stopped. */
 static void reply(cake_rpc_call_t *call, int err, const char *why)
 {
+    why = err == CAKE_ECLOSED ? "the server is stopping; repeat the change" : why;
+    err = err == CAKE_ECLOSED ? CAKE_EUNAVAILABLE : err;
     char bytes[1 + ARGS_MESSAGE_MAX] = {(char)-err};
     if (err != 0)
         (void)snprintf(bytes + 1, ARGS_MESSAGE_MAX, "%s", *why != '\0' ? why : cake_strerror(err));
@@ -56,7 +59,7 @@ static void serve_change(cake_rpc_call_t *call, void *arg)
     char why[ARGS_MESSAGE_MAX];
     pthread_t thread;
     if (!http_enter(http)) {
-        reply(call, CAKE_ECLOSED, "the server is stopping, so nothing has changed; try again");
+        reply(call, CAKE_ECLOSED, "");
         return;
     }
     if (settings_begin_job(http, why)) {
@@ -79,8 +82,7 @@ int settings_service_start(http_t *http)
 {
     static const cake_rpc_method_t methods[] = {{"change", serve_change, 0}};
     const cake_rpc_service_t service = {.name = CAKE__SETTINGS_SERVER, .methods = methods, .count = 1, .arg = http};
-    const int err = cake_node_add_service(http->options.node, &service);
-    return err != 0 ? err : cake_node_publish(http->options.node, CAKE__SETTINGS_SERVER, "1", 1);
+    return cake_node_add_service(http->options.node, &service);
 }
 
 void settings_service_stop(http_t *http)

@@ -5,7 +5,7 @@
 
 #include "server/http/http.h"
 
-/* Adds the service, and announces it. Returns 0 or an error of the node. */
+/* Returns the result of cake_node_add_service. */
 int settings_service_start(http_t *http);
 /* Waits for the calls in progress. Call this function between http_quiesce and http_stop. http may be NULL. */
 void settings_service_stop(http_t *http);

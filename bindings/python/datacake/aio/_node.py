@@ -333,6 +333,7 @@ class Node:
         """Store a setting in the cluster, and wait until all live nodes have applied it.
 
         The names and values are those of ``datacake config``. A stored value overrides the arguments of every node.
+        The change continues if the call is interrupted, and :meth:`close` waits up to a minute for its end.
 
         :raises InvalidError: The value is invalid, or a node could not honor it.
         :raises NotFoundError: The setting does not exist, or it applies only to servers and no server is up.
@@ -340,7 +341,9 @@ class Node:
         :raises NotEnoughNodesError: A majority of the voters is not reachable.
         :raises UncertainError: The change may or may not take effect. Repeat the call.
         """
-        await change_setting(self._runtime, name, value if isinstance(value, str) else str(operator.index(value)))
+        if isinstance(value, bool) or not isinstance(value, (str, int)):
+            raise TypeError(f"the value of a setting must be str or int, not {type(value).__name__}")
+        await change_setting(self._runtime, name, str(value))
 
     async def unset_setting(self, name: str) -> None:
         """Delete a stored setting, so that the arguments of each node apply again. See :meth:`set_setting`."""
