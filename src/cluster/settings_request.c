@@ -93,8 +93,6 @@ int cake__cluster_settings_ask_servers(cake_store_t *store, const char *name, co
         err = ask_server((request_t){store, member->node_id, cake__buf_slice(&body)}, &is_final, why);
     }
     cake_members_free(members);
-    if (body.len > 0) /* The value may be a password. */
-        explicit_bzero(body.data, body.len);
     cake__buf_free(&body);
     return err;
 }
