@@ -4,6 +4,7 @@ import contextlib
 import http.server
 import json
 import pathlib
+import shutil
 import sys
 import threading
 
@@ -211,6 +212,23 @@ def test_all_types_leave_and_enter_a_sharded_keyspace(cluster: Cluster) -> None:
     del expected[b"doomed"]
     change(third, "set", "db.0", "data")
     assert read_all(Client(second)) == expected
+
+
+def test_a_keyspace_with_a_lost_shard_is_not_converted(cluster: Cluster) -> None:
+    first, _, _ = start(cluster, 3, "--redis-db", "0=data,level=all")
+    fourth, fifth = others = [cluster.add(*FLAGS, "--redis-db", "0=data,level=all") for _ in range(2)]
+    cluster.wait_whole()
+    assert first.run("keyspace", "create", "redis-0", "--shards", "10", "--replicas", "3").status == 0
+    assert all(Client(first)("SET", f"key:{n}", n) == b"OK" for n in range(20))
+    for node in others:
+        node.kill()
+        shutil.rmtree(node.dir / "data")
+    for node in others:
+        node.start(wait=False)
+    assert fourth.run("wait").status == fifth.run("wait").status == 0
+    wait_for("the loss", lambda: b"lost" in first.run("shards").out)
+    refused(first.run("config", "set", "db.0", "consistent"), 5, "needs all replicas", "nothing was changed")
+    assert "the cluster has stored db.0" not in (first.dir / "log").read_text()
 
 
 def test_one_command_enters_or_leaves_a_sharded_database(cluster: Cluster) -> None:

@@ -311,6 +311,43 @@ static bool begin_import(conversion_t *conversion)
                        request->db, request->mode);
 }
 
+static const char *keyspace_of(const conversion_t *conversion)
+{
+    return redis_modes_find(conversion->modes, conversion->request->db)->keyspace;
+}
+
+static bool check_shard(const conversion_t *conversion, const char *keyspace, size_t number,
+                        const cake_shard_status_t *shard)
+{
+    const char *state = shard->state == CAKE_SHARD_LOST                                      ? "is lost"
+                        : shard->state == CAKE_SHARD_LOADING                                 ? "is not loaded yet"
+                        : shard->state == CAKE_SHARD_UNAVAILABLE || shard->missing.count > 0 ? "lacks a replica"
+                                                                                             : NULL;
+    return state == NULL || problem_set(conversion->problem, PROBLEM_FATAL,
+                                        "shard %zu of keyspace %s %s, and a conversion needs all replicas; follow the "
+                                        "advice of datacake doctor, and repeat the command",
+                                        number, keyspace, state);
+}
+
+/* The private port reads a shard from one replica. Unless all replicas exist and have synced, that replica can lack
+ * acknowledged writes and deletes. */
+static bool check_shards(const conversion_t *conversion, const char *keyspace)
+{
+    cake_shards_t *shards = NULL;
+    if (conversion->is_strong || cake_store_shard_count(conversion->node->store, keyspace) == 0)
+        return true;
+    const int err = cake_cluster_shards(conversion->node->node, &shards);
+    bool are_whole = err == 0 || problem_set(conversion->problem, PROBLEM_FATAL,
+                                             "cannot read the state of the shards: %s", cake_strerror(err));
+    for (size_t i = 0; are_whole && i < shards->keyspace_count; i++) {
+        const cake_sharded_keyspace_t *sharded = shards->keyspaces[i];
+        for (size_t k = 0; are_whole && strcmp(sharded->name, keyspace) == 0 && k < sharded->shard_count; k++)
+            are_whole = check_shard(conversion, keyspace, k, sharded->shards[k]);
+    }
+    cake_shards_free(shards);
+    return are_whole;
+}
+
 /* After an unfinished export, the consistent keys are complete and the other mode has only a partial copy. */
 static bool import_keys(conversion_t *conversion)
 {
@@ -325,6 +362,8 @@ static bool import_keys(conversion_t *conversion)
         !find_any_key(&conversion->other, &has_old_keys))
         return false;
     if (has_old_keys && ((current_stage(conversion) <= STAGE_CLOSED && !begin_import(conversion)) || !copy(conversion)))
+        return false;
+    if (!check_shards(conversion, keyspace_of(conversion))) /* A replica may have been lost during the copy. */
         return false;
     const stage_t last = conversion->request->stays_closed ? STAGE_CLOSED : STAGE_NONE;
     if (current_stage(conversion) < last && !enter_stage(conversion, last))
@@ -379,11 +418,6 @@ static bool export_keys(conversion_t *conversion)
 
 /* ---- Running ----------------------------------------------------------------------------------------------------- */
 
-static const char *keyspace_of(const conversion_t *conversion)
-{
-    return redis_modes_find(conversion->modes, conversion->request->db)->keyspace;
-}
-
 /* A finished export may be repeated during the rolling restart that follows it, and leaves the other mode alone. */
 static bool needs_other_keys(const conversion_t *conversion)
 {
@@ -419,7 +453,8 @@ static bool run_stages(conversion_t *conversion)
     const bool is_import = conversion->request->is_to_consistent;
     if (!visit_nodes(conversion, is_import, CHANGE_COUNT) || !take_over(conversion))
         return false;
-    if (needs_other_keys(conversion) && !catch_up(conversion, true))
+    if (needs_other_keys(conversion) &&
+        !(check_shards(conversion, keyspace_of(conversion)) && catch_up(conversion, true)))
         return false;
     return open_other_mode(conversion) && (is_import ? import_keys(conversion) : export_keys(conversion));
 }
@@ -468,7 +503,8 @@ bool conversion_check(const conversion_host_t *host, const conversion_request_t 
 {
     conversion_result_t result = {0};
     const conversion_t conversion = new_conversion(host, request, &result);
-    const bool may_run = visit_nodes(&conversion, false, CHANGE_COUNT);
+    const bool may_run = visit_nodes(&conversion, false, CHANGE_COUNT) &&
+                         (!request->is_to_consistent || check_shards(&conversion, keyspace_of(&conversion)));
     *problem = result.problem;
     return may_run;
 }
@@ -479,7 +515,7 @@ bool conversion_check_keys(const conversion_host_t *host, const conversion_reque
     conversion_result_t result = {0};
     conversion_t conversion = new_conversion(host, request, &result);
     describe_sources(&conversion, keyspace);
-    const bool fits = precheck_fitness(&conversion);
+    const bool fits = check_shards(&conversion, keyspace) && precheck_fitness(&conversion);
     port_free(&conversion.consistent_port);
     *problem = result.problem;
     return fits;

@@ -99,6 +99,35 @@ static bool send_in_slot(relocation_t *relocation, target_reply_fn on_reply)
     return target_end(relocation->target, on_reply, relocation->target);
 }
 
+/* Runs a command that removes an element, and leaves its reply in the link. */
+static bool take_element(target_t *target, unsigned db, resp_words_t command)
+{
+    return target_select(target, db) && link_call(&target->link, command);
+}
+
+static bool move_member(target_t *target, unsigned db, const cake_slice_t *words, target_reply_fn on_reply)
+{
+    return take_element(target, db, WORDS(WORD("SREM"), words[1], words[3])) &&
+           (target->link.reply->integer == 0 ||
+            target_send(target, db, WORDS(WORD("SADD"), words[2], words[3]), on_reply, target));
+}
+
+static bool move_item(target_t *target, unsigned db, resp_words_t command, target_reply_fn on_reply)
+{
+    const cake_slice_t *words = command.words;
+    const bool is_from_left = command.count == 5 && word_is_among(words[3], "LEFT");
+    const bool is_to_left = command.count != 5 || word_is_among(words[4], "LEFT");
+    if (!take_element(target, db, WORDS(WORD(is_from_left ? "LPOP" : "RPOP"), words[1])))
+        return false;
+    redisReply *item = link_take_reply(&target->link);
+    const bool is_sent =
+        item->type == REDIS_REPLY_NIL ||
+        target_send(target, db, WORDS(WORD(is_to_left ? "LPUSH" : "RPUSH"), words[2], reply_bytes(item)), on_reply,
+                    target);
+    freeReplyObject(item);
+    return is_sent;
+}
+
 bool cross_slot_send(target_t *target, unsigned db, resp_words_t command, target_reply_fn on_reply)
 {
     relocation_t relocation = {target, db, .command = command};
@@ -111,10 +140,14 @@ bool cross_slot_send(target_t *target, unsigned db, resp_words_t command, target
     }
     if (!is_across)
         return target_send(target, db, command, on_reply, target);
+    if (word_is_among(command.words[0], "SMOVE") && command.count == 4)
+        return move_member(target, db, command.words, on_reply);
+    if (word_is_among(command.words[0], command.count == 3 ? "RPOPLPUSH" : command.count == 5 ? "LMOVE" : ""))
+        return move_item(target, db, command, on_reply);
     loader_add_temporary_prefix(&relocation.name, relocation.slot);
     relocation.prefix_len = relocation.name.len;
     const bool is_sent =
         rename_keys(&relocation, false) && send_in_slot(&relocation, on_reply) && rename_keys(&relocation, true);
     text_free(&relocation.name);
-    return is_sent;
+    return is_sent && target_drain(target); /* A queue of large copies would outlast the lease of the import clock. */
 }

@@ -1,7 +1,8 @@
-/* cross_slot.h runs a command whose keys are in several hash slots, which a sharded database rejects. The keys are
- * renamed into the slot of the first key, and are renamed back after the command:
+/* cross_slot.h runs a command whose keys are in several hash slots, which a sharded database rejects. A command that
+ * moves one element becomes a removal and an insertion. The keys of any other command are renamed into the slot of its
+ * first key, and are renamed back afterward:
  *
- *      SMOVE a b x   ─▶   RENAMENX b {slot of a}b;  SMOVE a {slot of a}b x;  RENAME {slot of a}b b
+ *      SUNIONSTORE a b   ─▶   RENAMENX b {slot of a}b;  SUNIONSTORE a {slot of a}b;  RENAME {slot of a}b b
  *
  * The steps are not atomic, so no other client may use the database, and no key may expire meanwhile. */
 #ifndef DATACAKE_APP_MIGRATION_CROSS_SLOT_H

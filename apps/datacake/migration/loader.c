@@ -6,6 +6,8 @@
 
 #include "redis_client/redis_types.h"
 
+#include <datacake/registers.h>
+
 #define ARGUMENTS_MAX   1000u
 #define ARGUMENTS_BYTES (64u << 10)
 #define MERGING_KEY_MAX 450u /* A key may have this many bytes in the modes data, cache and strong. */
@@ -13,8 +15,6 @@
 /* RESTORE is used up to these sizes. Streams have a high limit, because commands cannot recreate all of their state. */
 #define DUMP_BYTES        (256u << 10)
 #define STREAM_DUMP_BYTES (32u << 20)
-
-#define USE_CONSISTENT "start the nodes with --redis-db %u=consistent" CONVERT_ADVICE
 
 void loader_free(loader_t *loader)
 {
@@ -49,9 +49,9 @@ bool loader_check_db(target_t *target, uint64_t db)
 
 static bool reject_for_mode(target_t *target, const cake_rdb_record_t *key, const char *reason)
 {
-    return problem_set(target->problem, PROBLEM_FATAL,
-                       "key %s in database %u %s, which the mode %s does not support; " USE_CONSISTENT,
-                       QUOTED(key->name), key->db, reason, db_mode_name(target_mode(target, key->db)), key->db);
+    return problem_set(
+        target->problem, PROBLEM_FATAL, "key %s in database %u %s, which the mode %s does not support; " USE_CONSISTENT,
+        QUOTED(key->name), key->db, reason, db_mode_name(target_mode(target, key->db)), key->db, key->db);
 }
 
 static bool key_check(target_t *target, const cake_rdb_record_t *key)
@@ -65,11 +65,15 @@ static bool key_check(target_t *target, const cake_rdb_record_t *key)
         return reject_for_mode(target, key, "is a stream");
     if (key->type != CAKE_RDB_STRING && mode == DB_STRONG)
         return reject_for_mode(target, key, "is a collection");
+    if (key->name.len == 0 && mode == DB_STRONG)
+        return reject_for_mode(target, key, "has an empty name");
     return key->name.len <= MERGING_KEY_MAX || reject_for_mode(target, key, "has a name of more than 450 bytes");
 }
 
 bool loader_check_size(target_t *target, const cake_rdb_record_t *key, size_t len)
 {
+    if (len > CAKE_REGISTER_VALUE_MAX && target_mode(target, key->db) == DB_STRONG)
+        return reject_for_mode(target, key, "has a value of more than 1 MiB");
     return len <= target->value_max ||
            problem_set(target->problem, PROBLEM_FATAL,
                        "key %s in database %u has a value of %zu bytes, but the node accepts at most %llu; raise "

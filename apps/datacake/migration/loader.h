@@ -50,7 +50,7 @@ typedef struct loader {
 void loader_free(loader_t *loader);
 
 /* This text follows the advice to change the mode of a database. */
-#define CONVERT_ADVICE " (if the database has keys, see: datacake help convert)"
+#define USE_CONSISTENT "run datacake config set db.%u consistent (before version 0.5.0, use --redis-db %u=consistent)"
 
 /* Returns true if the target has a database with this number. */
 bool loader_check_db(target_t *target, uint64_t db);

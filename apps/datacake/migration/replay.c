@@ -40,10 +40,11 @@ static bool use_db(replay_t *replay, unsigned db)
     assert(db < CAKE_REDIS_DBS_MAX);
     replay->dbs |= 1u << db;
     return target_mode(target, db) == DB_CONSISTENT ||
-           problem_set(target->problem, PROBLEM_FATAL,
-                       "an append-only file requires consistent databases, but database %u has the mode %s; start the "
-                       "nodes with --redis-db %u=consistent" CONVERT_ADVICE ", or " USE_RDB,
-                       db, db_mode_name(target_mode(target, db)), db);
+           problem_set(
+               target->problem, PROBLEM_FATAL,
+               "an append-only file requires consistent databases, but database %u has the mode %s; " USE_CONSISTENT
+               ", or " USE_RDB,
+               db, db_mode_name(target_mode(target, db)), db, db);
 }
 
 /* SWAPDB, MOVE and COPY name databases in their arguments. */
