@@ -106,8 +106,11 @@ def turn_on_https_and_change_the_pods(work):
     os.chown(work / "backups", USER, USER)
     (work / "values.json").write_text(json.dumps({
         "httpsSecretName": "https", "userId": USER, "podLabels": {"team": "shop"}, "priorityClassName": "database",
+        "resources": {"limits": {"memory": "1Gi"}},
         "extraVolumes": [{"name": "backups", "hostPath": {"path": f"{work}/backups"}}],
         "extraVolumeMounts": [{"name": "backups", "mountPath": "/backups"}]}))
+    kubectl("create", "quota", "memory", "--hard=limits.memory=100Gi")
+    wait_for("the quota", lambda: get("quota", "memory")["status"])
     run(*upgrade("replicas=3"), "--values", work / "values.json")
     wait_for_nodes(3)
     assert redis("INCR", "n") == 2

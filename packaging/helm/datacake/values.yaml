@@ -52,6 +52,11 @@ shutdownDelaySeconds: 5
 # Further flags of `datacake redis`, such as --maxmemory=4gb or --backup-to=s3://BUCKET/PREFIX.
 extraArgs: []
 
+# Every upgrade first runs a job, whose pod must reach DNS and port 8001 of the nodes, and must exit. Use these values to
+# match a NetworkPolicy, or to turn off the sidecar of a service mesh.
+jobPodAnnotations: {}
+jobPodLabels: {}
+
 # The following values go into the pod unchanged.
 envFrom: []
 extraVolumes: []

@@ -13,6 +13,9 @@ spec:
   # The script ends earlier and leaves its log. This limit also ends a job whose pod cannot start.
   activeDeadlineSeconds: {{ add $timeout 45 }}
   template:
+    metadata:
+      labels: {{ .Values.jobPodLabels | default dict | toJson }}
+      annotations: {{ .Values.jobPodAnnotations | default dict | toJson }}
     spec:
       {{- include "datacake.pod" . | nindent 6 }}
       restartPolicy: Never
@@ -40,6 +43,7 @@ spec:
             {{- include "datacake.login" . | nindent 12 }}
           resources:
             requests: {cpu: 10m, memory: 32Mi}
+            limits: {cpu: 500m, memory: 128Mi} # A ResourceQuota can reject a pod without limits.
           volumeMounts:
             {{- include "datacake.secretMounts" . | nindent 12 }}
       volumes:
