@@ -90,7 +90,8 @@ class Kubernetes:
 
     def publish(self):
         with self.hosts.open("r+") as file:  # A node must never read an empty file.
-            file.write("".join(f"{pod.ip} cake-{i}.cake-nodes cake-{i}.cake-nodes.default.svc\n"
+            file.write("10.0.0.1 kubernetes.default\n" +
+                       "".join(f"{pod.ip} cake-{i}.cake-nodes cake-{i}.cake-nodes.default.svc\n"
                                for i, pod in self.pods.items()).ljust(1000))
 
     def create(self, chart, *ordinals):
@@ -129,6 +130,8 @@ def story(kubernetes):
     pods, three, four = kubernetes.pods, render(), render("replicas=4")
 
     print("An upgrade can repair a cluster that is down, but cannot scale it down.")
+    fails(kubernetes.hook(three), "DNS does not respond")
+    kubernetes.publish()
     succeeds(kubernetes.hook(three))
     kubernetes.create(three, 3)
     wait_for("liveness", lambda: pods[3].passes("livenessProbe"))

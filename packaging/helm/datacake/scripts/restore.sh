@@ -5,6 +5,10 @@
 set -eu
 cd /var/lib/datacake
 rm -rf restoring
+if [ ! -e data ] && ! getent hosts kubernetes.default >/dev/null; then
+    echo "DNS does not respond, so this pod cannot tell whether the cluster exists, and tries again later" >&2
+    exit 1
+fi
 if [ -e data ] || getent hosts "$READY_SERVICE" >/dev/null; then
     echo "the cluster exists already, so this pod restores nothing"
     exit 0

@@ -43,6 +43,8 @@ for id in $(seq "$replicas"); do
     exit 0
 done
 # An upgrade that removes no pod must be able to repair a cluster that is down, and to turn HTTPS on or off.
+getent hosts kubernetes.default >/dev/null ||
+    fail "DNS does not respond, so the job cannot tell which pods exist; repair DNS, or allow it for jobPodLabels"
 if getent hosts "$name-$((replicas + 1)).$DOMAIN" >/dev/null; then
     fail "none of the remaining nodes responds over $SCHEME; repair the cluster or change HTTPS first"
 fi
