@@ -159,10 +159,22 @@ def delete_all_pods(_):
     assert redis("INCR", "n") == 5
 
 
+def configure(password, *words):
+    kubectl("exec", "cake-1", "--", "sh", "-ec", """cd /tmp; umask 077; echo "$0" >login
+        datacake config "$@" --http-password login""", password, *words)
+
+
 def keep_a_needed_pod_until_all_pods_are_deleted(_):
+    """The Secret has an outdated password while the pod waits."""
+    other = "not-yet-in-the-secret"
+    kubectl("exec", "cake-1", "--", "sh", "-c", f"umask 077; echo {other} >/tmp/other")
+    configure(PASSWORD, "set", "requirepass", "--password-file=/tmp/other")
+    configure(other, "unset", "previous-requirepass")
     kubectl("cordon", "machine")
     kubectl("delete", "pod", "cake-3", PATIENCE)
     assert not succeeds("kubectl", "delete", "pod", "cake-2", "--timeout=25s")
+    assert "until its node is safe to stop" in kubectl("logs", "cake-2")
+    configure(other, "set", "requirepass", "--password-file=/etc/datacake/password")
     assert redis("INCR", "n") == 6
     kubectl("delete", "pod", "cake-1", PATIENCE)  # Now no pod remains, and none can start.
     kubectl("uncordon", "machine")

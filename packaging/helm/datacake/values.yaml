@@ -22,6 +22,10 @@ allowFewerVoters: false
 drainTimeoutSeconds: 240
 
 # The name of an existing Secret with the entries `password` and `cluster.key`. Default: the name of the release.
+# Editing the Secret does not change the password of running nodes. To change the password:
+# 1. Run: kubectl exec -i RELEASE-1 -- datacake config set requirepass --password-file /dev/stdin <NEW
+# 2. Update the Secret and the clients. Kubernetes needs up to 2 minutes to update /etc/datacake/password in the pods.
+# 3. Then run: kubectl exec RELEASE-1 -- datacake config unset previous-requirepass
 secretName: ""
 
 # Enables HTTPS with the entries `tls.crt`, `tls.key` and `ca.crt` of this existing Secret. The certificate must name
