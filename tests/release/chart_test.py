@@ -21,7 +21,8 @@ OTHER_VALUES = {
 # An upgrade from version 0.4.0 with --reuse-values has none of these values.
 NEWER_VALUES = {"drainTimeoutSeconds": 1800, "httpsSecretName": "https", "restoreFrom": "s3://acme/production",
                 "userId": 1000680000, "podLabels": {"team": "shop"}, "priorityClassName": "database",
-                "jobPodLabels": {"team": "shop"}, "jobPodAnnotations": {"linkerd.io/inject": "disabled"}}
+                "jobPodLabels": {"team": "shop"}, "jobPodAnnotations": {"linkerd.io/inject": "disabled"},
+                "createCluster": False}
 
 
 def is_refused(setting):

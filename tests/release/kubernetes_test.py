@@ -106,7 +106,7 @@ def turn_on_https_and_change_the_pods(work):
     os.chown(work / "backups", USER, USER)
     (work / "values.json").write_text(json.dumps({
         "httpsSecretName": "https", "userId": USER, "podLabels": {"team": "shop"}, "priorityClassName": "database",
-        "resources": {"limits": {"memory": "1Gi"}},
+        "resources": {"limits": {"memory": "1Gi"}}, "createCluster": False,
         "extraVolumes": [{"name": "backups", "hostPath": {"path": f"{work}/backups"}}],
         "extraVolumeMounts": [{"name": "backups", "mountPath": "/backups"}]}))
     kubectl("create", "quota", "memory", "--hard=limits.memory=100Gi")
@@ -200,11 +200,19 @@ def load_sharded_data(notes):
     assert datacake(3, "get", "orders", "order").strip() == "kept"
 
 
+def lose_all_volumes():
+    kubectl("delete", "pvc", "-l", "app.kubernetes.io/name=datacake", "--wait=false")
+    kubectl("delete", "pods", "-l", "app.kubernetes.io/name=datacake", "--grace-period=1", PATIENCE)
+    wait_for("the new pods", lambda: succeeds("kubectl", "exec", "cake-1", "--", "datacake", "status"))
+    assert not succeeds("kubectl", "wait", "--for=condition=Ready", "pod/cake-1", "--timeout=20s")
+
+
 def restore_a_backup(work):
     datacake(2, "backup", "/backups/monday")
-    datacake(1, "backup", "--verify", "/backups/monday")
     assert redis("INCR", "n") == 7
     fails(upgrade("restoreFrom=/backups/monday"), "cannot change a running cluster")
+    lose_all_volumes()
+    datacake(1, "backup", "--verify", "/backups/monday")
     (work / "values.yaml").write_text(run("helm", "get", "values", "cake", "--output", "yaml"))
     run("helm", "uninstall", "cake")
     wait_for("the end of the pods", lambda: not pods())

@@ -19,7 +19,7 @@ DEBIAN_PACKAGES = ["containerd", "crun", "containernetworking-plugins", "nftable
                    "libyajl2"]
 MACHINE = "10.0.0.1"
 REPOSITORY = "localhost/datacake"
-VOLUMES = 12
+VOLUMES = 15
 # The kubelet tries to write these settings unless they have these values, so it reads them from ordinary files.
 KERNEL_SETTINGS = {"vm/overcommit_memory": 1, "vm/panic_on_oom": 0, "kernel/panic": 10, "kernel/panic_on_oops": 1,
                    "kernel/keys/root_maxkeys": 1000000, "kernel/keys/root_maxbytes": 25000000}

@@ -9,6 +9,10 @@ image:
 # The number of nodes. Change it with `helm upgrade`, which drains the nodes that it removes.
 replicas: 3
 
+# Lets pods with empty volumes create a cluster. Set it to false once the pods are ready, unless you use
+# --storage=memory. Otherwise, pods that have lost their volumes can create an empty cluster and serve clients.
+createCluster: true
+
 # The numbers of the databases whose keys are spread over the nodes, such as [0].
 shardedDatabases: []
 
@@ -33,7 +37,7 @@ secretName: ""
 # --redis-cert=/etc/datacake-https/tls.crt and --redis-key=/etc/datacake-https/tls.key to `extraArgs`.
 httpsSecretName: ""
 
-# An installation starts from this backup, which is a location in S3 or a path in `extraVolumeMounts`.
+# An installation starts from this backup, which is an archive in S3 or a path in `extraVolumeMounts`.
 restoreFrom: ""
 
 # The user ID and the group ID of the pods. The volumes belong to that group.

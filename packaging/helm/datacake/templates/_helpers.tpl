@@ -17,6 +17,11 @@
 {{ if .Values.httpsSecretName }}https{{ else }}http{{ end }}
 {{- end }}
 
+{{/* The result is empty if the pods must not create a cluster. A missing value counts as true. */}}
+{{- define "datacake.createsCluster" -}}
+{{ if not (or .Values.restoreFrom (eq (toString .Values.createCluster) "false")) }}true{{ end }}
+{{- end }}
+
 {{/* The nodes and the job that scales down share the remaining definitions. With --reuse-values, Helm omits the values
 that the installed chart lacks, so the templates repeat the defaults of values that are newer than version 0.4.0. */}}
 {{- define "datacake.pod" -}}

@@ -115,7 +115,7 @@ spec:
             {{- end }}
             - --requirepass-file=/etc/datacake/password
             - --cluster-key=/etc/datacake/cluster.key
-            - --bootstrap-expect={{ if .Values.restoreFrom }}0{{ else }}{{ $seeds }}{{ end }}
+            - --bootstrap-expect={{ if include "datacake.createsCluster" . }}{{ $seeds }}{{ else }}0{{ end }}
             {{- range until $seeds }}
             - --join={{ $name }}-{{ add1 . }}.{{ $name }}-nodes
             {{- end }}
