@@ -35,6 +35,7 @@ secretName: ""
 # Enables HTTPS with the entries `tls.crt`, `tls.key` and `ca.crt` of this existing Secret. The certificate must name
 # *.RELEASE-nodes.NAMESPACE.svc, and the names that your clients use. For TLS on the Redis port, also add
 # --redis-cert=/etc/datacake-https/tls.crt and --redis-key=/etc/datacake-https/tls.key to `extraArgs`.
+# The nodes do not notice a renewed certificate, so run `kubectl rollout restart statefulset/RELEASE` after a renewal.
 httpsSecretName: ""
 
 # An installation starts from this backup, which is an archive in S3 or a path in `extraVolumeMounts`.
@@ -46,6 +47,7 @@ userId: 7001
 # With `required`, each pod needs its own machine. With `preferred`, pods share a machine if there are too few.
 spread: required
 
+# Kubernetes rejects changes of these values. To enlarge the volumes, edit their claims.
 storage:
   size: 10Gi
   # Default: the default storage class of the Kubernetes cluster.
