@@ -39,6 +39,8 @@ secretName: ""
 httpsSecretName: ""
 
 # An installation starts from this backup, which is an archive in S3 or a path in `extraVolumeMounts`.
+# If the backup predates a password change, only one pod may become ready, and the installation fails. In that pod, run
+# `datacake config set requirepass --password-file /etc/datacake/password`. Continue once all pods are ready.
 restoreFrom: ""
 
 # The user ID and the group ID of the pods. The volumes belong to that group.
@@ -62,8 +64,8 @@ shutdownDelaySeconds: 5
 # Further flags of `datacake redis`, such as --maxmemory=4gb or --backup-to=s3://BUCKET/PREFIX.
 extraArgs: []
 
-# Every upgrade first runs a job, whose pod must reach DNS and port 8001 of the nodes, and must exit. Use these values to
-# match a NetworkPolicy, or to turn off the sidecar of a service mesh.
+# Every upgrade first runs a job, whose pod must reach DNS and port 8001 of the nodes, and must exit. These values can
+# match a NetworkPolicy, or turn off the sidecar of a service mesh.
 jobPodAnnotations: {}
 jobPodLabels: {}
 
