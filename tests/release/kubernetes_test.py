@@ -106,8 +106,11 @@ def turn_on_https_and_change_the_pods(work):
     os.chown(work / "backups", USER, USER)
     (work / "values.json").write_text(json.dumps({
         "httpsSecretName": "https", "userId": USER, "podLabels": {"team": "shop"}, "priorityClassName": "database",
+        "resources": {"limits": {"memory": "1Gi"}}, "createCluster": False,
         "extraVolumes": [{"name": "backups", "hostPath": {"path": f"{work}/backups"}}],
         "extraVolumeMounts": [{"name": "backups", "mountPath": "/backups"}]}))
+    kubectl("create", "quota", "memory", "--hard=limits.memory=100Gi")
+    wait_for("the quota", lambda: get("quota", "memory")["status"])
     run(*upgrade("replicas=3"), "--values", work / "values.json")
     wait_for_nodes(3)
     assert redis("INCR", "n") == 2
@@ -156,10 +159,22 @@ def delete_all_pods(_):
     assert redis("INCR", "n") == 5
 
 
+def configure(password, *words):
+    kubectl("exec", "cake-1", "--", "sh", "-ec", """cd /tmp; umask 077; echo "$0" >login
+        datacake config "$@" --http-password login""", password, *words)
+
+
 def keep_a_needed_pod_until_all_pods_are_deleted(_):
+    """The Secret has an outdated password while the pod waits."""
+    other = "not-yet-in-the-secret"
+    kubectl("exec", "cake-1", "--", "sh", "-c", f"umask 077; echo {other} >/tmp/other")
+    configure(PASSWORD, "set", "requirepass", "--password-file=/tmp/other")
+    configure(other, "unset", "previous-requirepass")
     kubectl("cordon", "machine")
     kubectl("delete", "pod", "cake-3", PATIENCE)
     assert not succeeds("kubectl", "delete", "pod", "cake-2", "--timeout=25s")
+    assert "until its node is safe to stop" in kubectl("logs", "cake-2")
+    configure(other, "set", "requirepass", "--password-file=/etc/datacake/password")
     assert redis("INCR", "n") == 6
     kubectl("delete", "pod", "cake-1", PATIENCE)  # Now no pod remains, and none can start.
     kubectl("uncordon", "machine")
@@ -185,11 +200,19 @@ def load_sharded_data(notes):
     assert datacake(3, "get", "orders", "order").strip() == "kept"
 
 
+def lose_all_volumes():
+    kubectl("delete", "pvc", "-l", "app.kubernetes.io/name=datacake", "--wait=false")
+    kubectl("delete", "pods", "-l", "app.kubernetes.io/name=datacake", "--grace-period=1", PATIENCE)
+    wait_for("the new pods", lambda: succeeds("kubectl", "exec", "cake-1", "--", "datacake", "status"))
+    assert not succeeds("kubectl", "wait", "--for=condition=Ready", "pod/cake-1", "--timeout=20s")
+
+
 def restore_a_backup(work):
     datacake(2, "backup", "/backups/monday")
-    datacake(1, "backup", "--verify", "/backups/monday")
     assert redis("INCR", "n") == 7
     fails(upgrade("restoreFrom=/backups/monday"), "cannot change a running cluster")
+    lose_all_volumes()
+    datacake(1, "backup", "--verify", "/backups/monday")
     (work / "values.yaml").write_text(run("helm", "get", "values", "cake", "--output", "yaml"))
     run("helm", "uninstall", "cake")
     wait_for("the end of the pods", lambda: not pods())
