@@ -86,7 +86,7 @@ int cake__cluster_settings_ask_servers(cake_store_t *store, const char *name, co
     bool is_final = err != 0;
     *has_server = false;
     for (size_t i = 0; !is_final && i < 2 * count; i++) {
-        const cake_member_t *member = &members[i % count];
+        const cake_member_t *member = &members[i < count ? i : i - count];
         if (!is_server(store->node, member, i < count))
             continue;
         *has_server = true;

@@ -40,8 +40,8 @@ static const cake_redis_shard_t *copy_shard(report_t *report, cake_redis_shard_t
 void on_layout(const cake_redis_layout_t *layout, void *report)
 {
     cake_redis_layout_t copy = *layout;
-    const cake_redis_shard_t **shards =
-        (const cake_redis_shard_t **)copy_into_report(report, (const void *)copy.shards, copy.shard_count * sizeof *shards);
+    const size_t size = copy.shard_count * sizeof(void *);
+    const cake_redis_shard_t **shards = copy_into_report(report, copy.shards, size);
     for (size_t i = 0; shards != NULL && i < copy.shard_count; i++)
         shards[i] = copy_shard(report, *shards[i]);
     copy.shards = shards;

@@ -80,7 +80,7 @@ static void start_change(cake__resp_call_t *call)
     cake__buf_t body = {.alloc = server->alloc};
     cake_slice_t value = call->argv[3];
     char mib[CAKE__INTEGER_TEXT], author[80];
-    uint64_t bytes;
+    uint64_t bytes = 0;
     if (is_value_limit(call->argv[2]) && !cake__parse_size(value, &bytes)) {
         reply_refusal(call, "argument must be a memory value");
         return;
