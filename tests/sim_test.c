@@ -241,6 +241,18 @@ static void seeds_of_whole_runs_that_once_failed_pass(void **state)
     }
 }
 
+/* A local scan fails on the disk, and a voter that lacks the latest write serves the page. */
+static void a_scan_that_another_voter_serves_passes(void **state)
+{
+    cake_sim_options_t options = CAKE_SIM_OPTIONS_INIT;
+    uint64_t repairs = 0;
+    options.workload = cake_sim_sharded_store_workload();
+    options.seconds = 30;
+    options.writes = 200;
+    assert_int_equal(cake_sim_faults_parse("all,alloc", &options.faults), 0);
+    assert_int_equal(run(1301296409, 1, &options, &repairs), 0);
+}
+
 static void options_are_checked(void **state)
 {
     cake_sim_options_t options = CAKE_SIM_OPTIONS_INIT;
@@ -363,6 +375,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(seeds_of_whole_runs_that_once_failed_pass),
+        cmocka_unit_test(a_scan_that_another_voter_serves_passes),
         cmocka_unit_test(options_are_checked),
         cmocka_unit_test(options_of_older_and_newer_programs_are_understood),
         cmocka_unit_test(ranges_of_older_and_newer_programs_are_understood),

@@ -91,6 +91,27 @@ static void a_scan_survives_moves_and_a_crash(void **state)
     voting_close(&voting);
 }
 
+static int fail_scan(cake_storage_t *storage, cake_slice_t keyspace, const cake_scan_t *range, cake_row_fn fn,
+                     void *arg)
+{
+    return CAKE_EIO;
+}
+
+static void another_voter_serves_a_page_that_the_local_disk_cannot_read(void **state)
+{
+    voting_t voting = {0};
+    sharded_open(&voting, 3, 2, 3, NULL);
+    fill(&voting);
+    cake_storage_t *storage = store_at(&voting, 1)->storage;
+    const cake_storage_ops_t *working = storage->ops;
+    cake_storage_ops_t failing = *working;
+    failing.scan = fail_scan;
+    storage->ops = &failing;
+    assert_int_equal(count_scanned(&voting, 1, (cake_scan_t){0}, 0), 200);
+    storage->ops = working;
+    voting_close(&voting);
+}
+
 static void crash_node_3(voting_t *voting)
 {
     crash(voting, 3);
@@ -171,6 +192,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(any_node_scans_any_range_in_key_order),
         cmocka_unit_test(a_scan_survives_moves_and_a_crash),
+        cmocka_unit_test(another_voter_serves_a_page_that_the_local_disk_cannot_read),
         cmocka_unit_test(a_shard_without_a_replica_fails_the_scan),
         cmocka_unit_test(verify_repairs_a_shard_from_its_other_voter),
     };

@@ -291,6 +291,7 @@ static int read_error(cake__disk_t *disk)
         return 0;
     trial->result->disk_errors++;
     cake__world_record_fault(trial->world, CAKE__FAULT_DISK);
+    disk->read_error_end_ns = cake__world_now_ns(trial->world) + 1;
     cake__note_of(disk->node, CAKE__MARK_EVENT, "a read fails");
     return CAKE_EIO;
 }

@@ -131,7 +131,8 @@ typedef struct cake__disk {
     cake__stamp_t *seen; /* keyspace * plan.keys + key */
     /* These are the greatest writes in the erased copies of shards. `seen` covers only the present copies. */
     cake__stamp_t *erased;
-    uint32_t generation; /* counts losses */
+    uint64_t read_error_end_ns; /* The last failed read happened just before this time. It is 0 if none has failed. */
+    uint32_t generation;        /* counts losses */
     bool may_fail;
     bool is_full;    /* for a while: refuses all batches */
     bool is_hanging; /* for a while: no call to it ends */

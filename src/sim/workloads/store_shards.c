@@ -212,7 +212,8 @@ bool cake__may_have_run(const cake__trial_node_t *node, const cake__op_t *op)
            cake__shard_of_key(op->trial, op->keyspace, op->keys[0])->voter_until_ns[node->id - 1] >= op->issued_ns;
 }
 
-/* A voter passes a read on to another voter if it cannot start that read, or if the read is slow. */
+/* A voter passes a read on to another voter if it cannot start that read, if the read is slow, or if the disk fails a
+ * scan. */
 bool cake__has_run_locally(const cake__op_t *op)
 {
     const cake__trial_t *trial = op->trial;
@@ -221,6 +222,7 @@ bool cake__has_run_locally(const cake__op_t *op)
     const cake__observed_shard_t *shard = cake__shard_of_key(trial, op->keyspace, op->keys[0]);
     const bool may_pass_on =
         trial->plan.pending_bytes != 0 || cake__world_has_had_fault(trial->world, CAKE__FAULT_ALLOC, op->issued_ns) ||
+        (op->kind == CAKE__OP_SCAN && op->node->disk.read_error_end_ns > op->issued_ns) ||
         cake__world_now_ns(trial->world) - op->issued_ns >= trial->plan.timeout_ms / 4 * CAKE_NS_PER_MS;
     return !has_two_processes(op->node) && shard->voter_from_ns[op->node_id - 1] < op->issued_ns &&
            shard->voter_until_ns[op->node_id - 1] == CAKE_NEVER && (op->kind <= CAKE__OP_DEL || !may_pass_on);
