@@ -49,18 +49,22 @@ typedef struct conversion {
 /* ---- The nodes --------------------------------------------------------------------------------------------------- */
 
 /* A conversion from the wrong mode would find no keys, and would then open an empty database. */
-static bool check_held_mode(const conversion_t *conversion, const survey_node_t *node)
+static bool refuse_other_mode(const conversion_t *conversion, const char *mode)
 {
     const unsigned db = conversion->request->db;
-    const json_t *hidden = survey_hidden_keys(node, db);
-    if (!is_so(hidden, "is_held"))
-        return true;
-    const char *mode = text_of(hidden, "mode");
-    if (conversion->request->is_to_consistent && (strcmp(mode, "strong") == 0) == conversion->is_strong)
-        return true;
     return problem_set(conversion->problem, PROBLEM_FATAL,
                        "the keys of database %u are in mode %s; first run: datacake convert %u --from %s", db, mode, db,
                        mode);
+}
+
+static bool check_held_mode(const conversion_t *conversion, const survey_node_t *node)
+{
+    const json_t *hidden = survey_hidden_keys(node, conversion->request->db);
+    if (!is_so(hidden, "is_held"))
+        return true;
+    const char *mode = text_of(hidden, "mode");
+    return (conversion->request->is_to_consistent && (strcmp(mode, "strong") == 0) == conversion->is_strong) ||
+           refuse_other_mode(conversion, mode);
 }
 
 static bool check_node(const conversion_t *conversion, const survey_node_t *node, bool needs_consistent)
@@ -195,10 +199,21 @@ static bool enter_stage(conversion_t *conversion, stage_t stage)
                         "the leader has not accepted the next step of the conversion; see datacake doctor"));
 }
 
+/* An empty database can be removed and added in another mode without a conversion, which outdates a fence at EXPORTED.
+ * The old mode in the settings is then newer, because no conversion with another mode starts while it is stored. */
+static bool is_fence_outdated(const conversion_t *conversion)
+{
+    return current_stage(conversion) == STAGE_EXPORTED &&
+           record_stored_mode(conversion->node->modes, conversion->request->db) != NULL;
+}
+
 /* Reads the fence of an earlier attempt, and replaces it with one of this attempt. */
 static bool take_over(conversion_t *conversion)
 {
     const conversion_request_t *request = conversion->request;
+    const char *stored = record_stored_mode(conversion->node->modes, request->db);
+    if (stored != NULL && (strcmp(stored, "strong") == 0) != conversion->is_strong)
+        return refuse_other_mode(conversion, stored);
     if (!swap_fence(conversion, 0))
         return false;
     const stage_t stage = current_stage(conversion);
@@ -209,7 +224,7 @@ static bool take_over(conversion_t *conversion)
         return true;
     if (was_strong == conversion->is_strong && (request->is_to_consistent || !was_import))
         return enter_stage(conversion, stage);
-    if (stage == STAGE_CLOSED && request->may_take_over)
+    if ((stage == STAGE_CLOSED && request->may_take_over) || is_fence_outdated(conversion))
         return enter_stage(conversion, stage);
     if (was_strong == conversion->is_strong && stage == STAGE_IMPORTING && request->may_take_over)
         return enter_stage(conversion, STAGE_EXPORTED); /* The other mode still has all keys. */
@@ -532,6 +547,8 @@ bool conversion_find_unfinished(const conversion_host_t *host, unsigned db, unfi
     *problem = result.problem;
     if (stage == STAGE_NONE || stage > STAGE_EXPORTED) /* The fence of a restore has the last number. */
         *out = (unfinished_conversion_t){record_awaited_mode(host->node, db)};
+    else if (is_fence_outdated(&conversion))
+        *out = (unfinished_conversion_t){record_stored_mode(host->node->modes, db), .can_end_outside = true};
     else
         *out = (unfinished_conversion_t){(conversion.consistent_port.fence & STRONG_BIT) != 0 ? "strong" : "data",
                                          stage == STAGE_IMPORTING || stage >= STAGE_EXPORTING, stage == STAGE_CLOSED};
