@@ -115,6 +115,16 @@ def test_each_mode_reaches_each_other_one_in_memory(cluster: Cluster) -> None:
     visit_all_modes(*start(cluster, 1, "--storage", "memory"))
 
 
+def test_a_database_that_returns_in_another_mode_keeps_its_keys(cluster: Cluster) -> None:
+    node, = start(cluster, 1)
+    for before, after in ("data", "strong"), ("strong", "data"):
+        for words in ("set", "db.1", "consistent"), ("set", "db.1", before), ("unset", "db.1"), ("set", "db.1", after):
+            change(node, *words)
+        assert connect(node, 1)("SET", "key", after) == b"OK"
+        assert "Keys moved to the new mode: 1." in change(node, "set", "db.1", "consistent")
+        assert connect(node, 1)("GETDEL", "key") == after.encode()
+
+
 def test_a_repeated_command_finishes_or_cancels_an_interrupted_change(cluster: Cluster) -> None:
     first, second, _ = nodes = start(cluster, 3)
     pairs = [word for n in range(10000) for word in (f"key:{n}", n)]
@@ -176,6 +186,23 @@ def test_the_databases_are_closed_while_new_prefixes_are_checked(cluster: Cluste
     wait_finding(node, "conversion_unfinished", "critical", [], "redis-strong")
     change(node, "set", "redis-strong", "job:")
     assert Client(node)("SET", "job:1", 1, "NX") == b"OK"
+
+
+def test_no_command_reaches_into_a_database_that_awaits_its_keys(cluster: Cluster) -> None:
+    [node] = start(cluster, 1, "--redis-db", "0=consistent", "--redis-db", "1=data")
+    assert Client(node)("SET", "new", 1) == connect(node, 1)("SET", "old", 1) == b"OK"
+    node.stop()
+    node.flags = tuple(flag.replace("1=data", "1=consistent") for flag in node.flags)
+    node.start()
+    wait_for("the leader", lambda: Client(node)("GET", "new") == b"1")
+    for command in ("FLUSHALL", "MOVE new 1", "COPY new new DB 1", "SWAPDB 0 1"):
+        assert "MISCONF database 1 is changing its mode" in str(Client(node)(*command.split())), command
+    for call in "'flushall'", "'get', 'old'", "'set', 'old', 2":
+        script = f"redis.call('select', 1) return redis.call({call})"
+        assert "MISCONF database 1 is changing its mode" in str(Client(node)("EVAL", script, 0)), call
+    change(node, "set", "db.1", "consistent")
+    assert Client(node)("GET", "new") == connect(node, 1)("GET", "old") == b"1"
+    assert Client(node)("FLUSHALL") == b"OK" and connect(node, 1)("DBSIZE") == 0
 
 
 def test_a_stored_mode_overrides_the_record_of_a_node_that_has_missed_it(cluster: Cluster) -> None:

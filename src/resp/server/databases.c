@@ -122,7 +122,7 @@ static bool has_options(const mode_change_t *change, const cake__resp_db_t *db, 
 {
     if (!db->exists || wanted == NULL)
         return !db->exists && wanted == NULL;
-    const uint32_t other_holds = atomic_load(&change->server->modes.held_dbs) ^ change->options->held_dbs;
+    const uint32_t other_holds = atomic_load(&change->server->context.held_dbs) ^ change->options->held_dbs;
     const bool has_prefixes =
         db->capabilities.has_dataset || wanted->is_strong ||
         ((other_holds >> db->number & 1) == 0 &&
@@ -232,8 +232,8 @@ static int replace_dbs(mode_change_t *change)
     const cake__buf_t old_prefixes = server->strong.prefixes;
     server->strong.prefixes = change->prefixes;
     change->prefixes = old_prefixes;
-    atomic_fetch_or(&server->modes.held_dbs, change->dbs & options->held_dbs);
-    atomic_fetch_and(&server->modes.held_dbs, ~change->dbs | options->held_dbs);
+    atomic_fetch_or(&server->context.held_dbs, change->dbs & options->held_dbs);
+    atomic_fetch_and(&server->context.held_dbs, ~change->dbs | options->held_dbs);
     int err = 0;
     for (unsigned number = 0; number < CAKE_REDIS_DBS_MAX; number++) {
         if ((change->dbs >> number & 1) != 0 && server->context.dbs[number].exists)

@@ -417,7 +417,7 @@ bool cake__mode_check_admit(const cake__resp_server_t *server, const cake__reply
     if (db >= CAKE_REDIS_DBS_MAX)
         return true;
     const uint16_t overruled_by = atomic_load(&server->modes.overruled_by[db]);
-    const uint32_t held_dbs = atomic_load(&server->modes.held_dbs);
+    const uint32_t held_dbs = atomic_load(&server->context.held_dbs);
     if (overruled_by == 0 && ((held_dbs | atomic_load(&server->databases.changing)) >> db & 1) == 0)
         return true;
     refuse(server, reply, db, overruled_by, (held_dbs >> db & 1) != 0);

@@ -32,8 +32,7 @@ typedef struct cake__mode_check {
     uint32_t disputed_dbs;
     /* Bit N is set if the latest dispute about database N concerns its strong keys. */
     _Atomic uint32_t strong_disputes;
-    _Atomic uint32_t held_dbs; /* Bit N is set while the keys of database N await their conversion. */
-    uint64_t prefixes_hash;    /* The hash identifies this node's strong prefixes, and is 0 without any. */
+    uint64_t prefixes_hash; /* The hash identifies this node's strong prefixes, and is 0 without any. */
     bool is_published;
     uint32_t settling_dbs;
     uint64_t settled_ns; /* Those databases stop waiting at this time. */

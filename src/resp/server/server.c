@@ -189,7 +189,7 @@ static int take_options(cake__resp_server_t *server, const cake_redis_options_t 
 {
     server->max_clients = options->max_clients != 0 ? options->max_clients : 10000;
     server->is_private = options->is_private;
-    atomic_store(&server->modes.held_dbs, options->held_dbs);
+    atomic_store(&server->context.held_dbs, options->held_dbs);
     server->context.users = cake_users_retain(options->users);
     server->context.usage = options->usage;
     if (options->max_string_bytes > server->store->options.max_value_bytes)

@@ -47,7 +47,7 @@ static bool parse_target_db(cake__resp_call_t *call, cake_slice_t arg, cake_slic
     }
     if (!cake__arg_db(call, arg, db))
         return false;
-    if ((session->context->fenced_dbs >> *db & 1) != 0) {
+    if (((session->context->fenced_dbs | session->context->held_dbs) >> *db & 1) != 0) {
         cake__reply_error(&call->reply, "MISCONF database %u " CAKE__FENCED_PROBLEM, *db);
         return false;
     }

@@ -138,6 +138,9 @@ struct cake__resp_context {
     /* The event loop may change the next two limits while a step runs. */
     _Atomic int64_t script_timeout_ms;
     _Atomic uint64_t max_string_bytes; /* This limit of the consistent databases exceeds that of the store, or is 0. */
+    /* Bit N is set while the keys of database N await their conversion. The context of a runner omits the database of
+     * the current item, which the client's node has already checked. */
+    _Atomic uint32_t held_dbs;
     uint32_t fenced_dbs;     /* Bit N is set if database N has a fence. Only the runner's context knows the fences. */
     const char *event_alias; /* Unless it is NULL, this name replaces the keyspace events "del" and "restore". */
     uint16_t event_origin;   /* The origin of keyspace events is 0 unless database 0 is sharded. */

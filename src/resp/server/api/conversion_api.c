@@ -72,11 +72,11 @@ int cake_redis_swap_fence(cake_redis_t *redis, unsigned db, uint64_t expected, u
 
 uint32_t cake_redis_held_dbs(const cake_redis_t *redis)
 {
-    return redis == NULL ? 0 : atomic_load(&((const cake__resp_server_t *)redis)->modes.held_dbs);
+    return redis == NULL ? 0 : atomic_load(&((const cake__resp_server_t *)redis)->context.held_dbs);
 }
 
 void cake_redis_release_dbs(cake_redis_t *redis, uint32_t dbs)
 {
     if (redis != NULL)
-        atomic_fetch_and(&((cake__resp_server_t *)redis)->modes.held_dbs, ~dbs);
+        atomic_fetch_and(&((cake__resp_server_t *)redis)->context.held_dbs, ~dbs);
 }

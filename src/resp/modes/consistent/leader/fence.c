@@ -89,12 +89,14 @@ bool cake__fence_admit(cake__resp_call_t *call, unsigned db)
 {
     const cake__runner_t *runner = cake__runner_of(call);
     const uint64_t presented = runner->session.conversion & ~CAKE__CONVERSION_BIT;
+    const uint32_t held_dbs = runner->context.held_dbs;
     /* A database that has left the mode keeps its fence, but has no keys that FLUSHALL could delete. */
     for (unsigned other = 0; call->command->role == ROLE_FLUSHALL && other < CAKE_REDIS_DBS_MAX; other++) {
-        if (runner->fences[other] != 0 && runner->context.dbs[other].exists)
+        if (((runner->context.fenced_dbs | held_dbs) >> other & 1) != 0 && runner->context.dbs[other].exists)
             db = other;
     }
-    if (runner->fences[db] == presented || !cake__needs_data(call->command) || call->command->role == ROLE_FUNCTION)
+    const bool is_open = runner->fences[db] == presented && (held_dbs >> db & 1) == 0;
+    if (is_open || !cake__needs_data(call->command) || call->command->role == ROLE_FUNCTION)
         return true;
     if (cake__is_load_fence(presented))
         cake__reply_error(&call->reply, "LOADING another run of datacake restore has taken over database %u", db);

@@ -567,6 +567,7 @@ static bool run_item(cake__runner_t *runner, const cake__execution_t *execution,
     bool has_run = true;
     runner->written_len = SIZE_MAX;
     session->state.db = item->db;
+    atomic_store_explicit(&runner->context.held_dbs, *runner->node_held_dbs & ~(1u << item->db), memory_order_relaxed);
     runner->direct.keeps_idle_times = item->keeps_idle_times;
     session->blocking.is_requested = false;
     runner->direct.effects = (cake__effect_writer_t){.bytes = *execution->effects};
@@ -660,7 +661,8 @@ static bool admit_to_dataset(cake__resp_call_t *call)
 
 static bool admit(cake__resp_call_t *call, const cake__resp_db_t *db)
 {
-    const bool needs_check = db->context->fenced_dbs != 0 || cake__session_of(call)->conversion != 0;
+    const bool needs_check =
+        (db->context->fenced_dbs | db->context->held_dbs) != 0 || cake__session_of(call)->conversion != 0;
     return !needs_check || cake__fence_admit(call, cake__db_number(db));
 }
 
@@ -728,6 +730,7 @@ cake__runner_t *cake__runner_new(const cake__runner_options_t *options)
     runner->context.phase.is_joined = true;
     runner->context.access.on_denial = cake__nested_record_denial;
     runner->direct.on_expired = on_expired;
+    runner->node_held_dbs = &context->held_dbs;
     runner->script_timeout_ms = options->script_timeout_ms;
     runner->rotation.alloc = runner->sightings.alloc = context->alloc;
     runner->loop_budget = LOOP_BUDGET;

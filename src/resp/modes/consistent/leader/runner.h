@@ -43,6 +43,7 @@ typedef struct cake__runner {
     uint64_t defaults[CAKE__SETTINGS];
     cake__dataset_status_t status;
     uint64_t fences[CAKE_REDIS_DBS_MAX];
+    const _Atomic uint32_t *node_held_dbs; /* This is the member held_dbs of the node's own context. */
     size_t loop_budget; /* A unit that needs more operations moves to a worker. Tests lower this limit and the next. */
     size_t keys_per_unit; /* One unit of maintenance deletes at most this many keys. */
     /* No unit starts, and maintenance stops, once the log entry has this many bytes of effects. A unit adds at most
@@ -165,7 +166,8 @@ void cake__fences_load(cake__runner_t *runner);
 /* Runs a CAKE__ITEM_FENCE within the current unit. */
 void cake__fence_swap(cake__runner_t *runner, const cake__item_t *item);
 /* While a database changes its mode, only the conversion may use its keys. The conversion identifies itself with a
- * fencing token (datacake/redis.h). Returns false after an error reply if the command lacks that token. */
+ * fencing token (datacake/redis.h). Returns false after an error reply if the command lacks that token, or if it
+ * reaches into another database that still awaits its conversion. */
 bool cake__fence_admit(cake__resp_call_t *call, unsigned db);
 
 /* history.c */
