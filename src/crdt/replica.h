@@ -41,6 +41,8 @@ void cake__orswot_take_actor(cake_orswot_t *set, uint64_t actor);
 /* ---- reading ----------------------------------------------------------------------------------------------------- */
 const cake__summary_t *cake__orswot_summary(const cake_orswot_t *set);
 uint64_t cake__orswot_epoch(const cake_orswot_t *set);
+/* Works like cake_ranges_new. Unless `bound` is NULL, the ranges have only the records of that context. */
+int cake__ranges_new_within(cake_orswot_t *set, uint32_t bits, const cake__context_t *bound, cake_ranges_t **out);
 bool cake__orswot_is_joined(const cake_orswot_t *set);
 /* The horizon H_z of the sender while a repair runs, else 0. It may end by removing what is not above that. */
 cake_hlc_t cake__orswot_floor(const cake_orswot_t *set);

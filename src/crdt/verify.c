@@ -4,7 +4,7 @@
 
 struct cake_ranges {
     cake_orswot_t *set;
-    cake__context_t known; /* C at the beginning */
+    cake__context_t known; /* C at the beginning, or the bound */
     uint64_t epoch;
     cake__range_build_t build;
     cake__walk_t walk; /* of a range that is listed */
@@ -18,6 +18,11 @@ uint64_t cake_orswot_position(const cake_id_t *id)
 
 int cake_ranges_new(cake_orswot_t *set, uint32_t bits, cake_ranges_t **out)
 {
+    return cake__ranges_new_within(set, bits, NULL, out);
+}
+
+int cake__ranges_new_within(cake_orswot_t *set, uint32_t bits, const cake__context_t *bound, cake_ranges_t **out)
+{
     *out = NULL;
     if (bits > CAKE_RANGE_BITS_MAX || bits % CAKE_RANGE_BITS_STEP != 0)
         return CAKE_EINVAL;
@@ -28,7 +33,7 @@ int cake_ranges_new(cake_orswot_t *set, uint32_t bits, cake_ranges_t **out)
     made->set = set;
     made->epoch = set->epoch;
     cake__context_init(&made->known, set->alloc);
-    err = cake__context_copy(&made->known, &set->summary.context);
+    err = cake__context_copy(&made->known, bound != NULL ? bound : &set->summary.context);
     if (err == 0)
         err = cake__range_build_init(&made->build, set->alloc, bits, &made->known, &made->known, UINT64_MAX);
     if (err == 0)

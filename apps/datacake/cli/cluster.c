@@ -182,8 +182,8 @@ static int judge_damage(const args_t *args, const json_t *verified)
                     phrase_count(unrepaired, "damaged document").text);
     if (number_of(verified, "not_compared") > 0)
         return fail(args, EXIT_OTHER,
-                    "%s with other nodes could not be completed; run the command again when all nodes are up and there "
-                    "are fewer writes",
+                    "%s with other nodes could not be completed; run the command again when all nodes are up and "
+                    "have caught up",
                     phrase_count(number_of(verified, "not_compared"), "keyspace comparison").text);
     return 0;
 }

@@ -133,32 +133,8 @@ static void verifying_goes_on_while_others_write(void **state)
     assert_int_equal(cake_store_verify(cluster.members[1].store, NULL, &report), 0);
     assert_in_range(cake__world_now_ns(cluster.world) - began_ns, 0, 60 * SECOND_NS);
     assert_int_equal(report.keyspaces, KEYSPACES + 1);
-    assert_in_range(report.not_compared, 0, 2);
-    writer.is_over = true;
-    cluster_wait(&cluster, cluster_is_equal, 20000);
-    cluster_close(&cluster);
-}
-
-static void end_writer(void *writer)
-{
-    ((writer_t *)writer)->is_over = true;
-}
-
-/* A write is always on its way over the slow link, so every comparison fails until the writer ends. */
-static void verifying_waits_for_a_gap_between_writes(void **state)
-{
-    (void)state;
-    cluster_t cluster = {0};
-    writer_t writer = {.cluster = &cluster, .id = 2};
-    cake_verify_report_t report;
-    cluster_open(&cluster, 2, 2, NULL);
-    cake__world_slow_link(cluster.world, 1, 2, SECOND_NS / 20);
-    write_again(&writer);
-    cake__world_run_for(cluster.world, SECOND_NS);
-    cake__world_at(cluster.world, cake__world_now_ns(cluster.world) + 4 * SECOND_NS, end_writer, &writer);
-    assert_int_equal(cake_store_verify(cluster.members[1].store, NULL, &report), 0);
-    assert_true(writer.is_over);
     assert_int_equal(report.not_compared, 0);
+    writer.is_over = true;
     cluster_wait(&cluster, cluster_is_equal, 20000);
     cluster_close(&cluster);
 }
@@ -230,7 +206,6 @@ int main(void)
         cmocka_unit_test(replicas_count_again_though_the_writes_never_end),
         cmocka_unit_test(who_joins_has_all_that_was_there_when_it_compared),
         cmocka_unit_test(verifying_goes_on_while_others_write),
-        cmocka_unit_test(verifying_waits_for_a_gap_between_writes),
         cmocka_unit_test(a_sync_goes_by_no_answer_that_is_older_than_the_call),
         cmocka_unit_test(a_sync_asks_again_who_has_not_answered),
     };

@@ -1,11 +1,13 @@
 /* Comparing sets and rows with another node.
  *
  *   request  hail, keyspace string, kind u8, bits u8, then by kind
- *     SUMS     -                           answer  hail, hash of the context u64, a sum u64 per range of `bits`
- *     LIST     index u32                   answer  hail, hash of the context u64, count varint,
- *                                                  (id, hlc u64, actor u64, seq varint)...
+ *     SUMS     bound?                      answer  hail, hash of the context u64, a sum u64 per range of `bits`
+ *     LIST     index u32, bound?           answer  hail, hash of the context u64, count varint,
+ *                                                  (id, hlc u64, actor u64, seq varint)..., context if bounded
  *     ROW      id                          answer  hail, (actor u64, operation)? where there is a row, live or dead;
  *                                                  CAKE_EBUSY while a wipe may have to take it
+ *
+ * A bound is a context (verify_peers.c). Version 0.4.0 rejects a request that has one.
  *
  * Sets are walked through in pieces, each in a turn of the loop of its own. */
 #include "store/documents/expiry.h"
@@ -18,13 +20,21 @@
 #include "store/wire/wire.h"
 
 #define COMPARE_TIMEOUT_MS 60000u
-#define NEXTS_PER_STEP     16u /* of cake_ranges_next: about half a millisecond */
+#define BOUND_POLL_MS      20u
+#define BOUND_POLLS_MAX    100u /* A request waits this many times for the writes of its bound. */
+#define NEXTS_PER_STEP     16u  /* of cake_ranges_next: about half a millisecond */
 
 /* A wipe takes its documents a part at a time. Another node may be done, and have dropped the wipe: there nothing would
  * tell that what is still here is no damage. */
 bool cake__sums_are_final(const cake__held_t *keyspace, const cake_ranges_t *ranges)
 {
     return cake_ranges_are_exact(ranges) && !cake__wipes_are_taking(keyspace, UINT64_MAX);
+}
+
+bool cake__has_applied(const cake__held_t *keyspace, const cake__context_t *bound)
+{
+    return cake__context_covers(cake__keyspace_context(keyspace), bound) &&
+           !cake__wipes_are_taking(keyspace, UINT64_MAX);
 }
 
 bool cake__wipe_may_have_passed(const cake__held_t *keyspace, cake_slice_t key, uint64_t epoch)
@@ -39,10 +49,11 @@ bool cake__compare_is_gone(const cake_record_t *record, const cake__value_t *val
 
 /* ---- lists --------------------------------------------------------------------------------------------------------*/
 
-int cake__range_list_init(cake__range_list_t *list, cake__held_t *keyspace, uint32_t bits, uint32_t index)
+int cake__range_list_init(cake__range_list_t *list, cake__held_t *keyspace, const cake__context_t *bound, uint32_t bits,
+                          uint32_t index)
 {
     *list = (cake__range_list_t){.alloc = keyspace->store->alloc};
-    int err = cake_ranges_new(keyspace->set, bits, &list->ranges);
+    int err = cake__ranges_new_within(keyspace->set, bits, bound, &list->ranges);
     if (err == 0)
         cake_ranges_seek(list->ranges, bits, index);
     return err;
@@ -174,7 +185,10 @@ typedef struct {
     cake__held_t *keyspace;
     cake__store_shard_t *shard; /* The shard is pinned, unless it is NULL. */
     cake__compare_kind_t kind;
-    uint32_t bits;
+    uint32_t bits, index;
+    bool is_bounded;
+    cake__context_t bound;
+    uint32_t polls;
     cake__range_list_t list;
     cake_timer_t timer;
     cake_work_t work;
@@ -197,6 +211,7 @@ static void end_answering(void *arg)
     else
         cake_rpc_fail(answering->call, answering->err, NULL);
     cake__range_list_free(&answering->list);
+    cake__context_free(&answering->bound);
     if (answering->shard != NULL)
         cake__shard_unpin(answering->shard);
     cake__buf_free(&answering->out);
@@ -206,7 +221,7 @@ static void end_answering(void *arg)
 static void put_sums(answering_t *answering)
 {
     cake__put_u64(&answering->out, cake__context_hash(cake__keyspace_context(answering->keyspace)));
-    if (!cake__sums_are_final(answering->keyspace, answering->list.ranges))
+    if (!answering->is_bounded && !cake__sums_are_final(answering->keyspace, answering->list.ranges))
         answering->err = CAKE_EBUSY;
     for (uint32_t i = 0; i >> answering->bits == 0; i++)
         cake__put_u64(&answering->out, cake_ranges_fingerprint(answering->list.ranges, answering->bits, i, NULL));
@@ -224,6 +239,32 @@ static void put_list(answering_t *answering)
         cake__put_u64(&answering->out, record->dot.actor);
         cake__put_varint(&answering->out, record->dot.seq);
     }
+    if (answering->is_bounded)
+        cake__context_encode(cake__keyspace_context(answering->keyspace), &answering->out);
+}
+
+/* Sums only clear ranges, so they need not wait for wipes. */
+static bool may_begin(const answering_t *answering)
+{
+    const cake__held_t *keyspace = answering->keyspace;
+    return !answering->is_bounded || (answering->kind == CAKE__COMPARE_LIST
+                                          ? cake__has_applied(keyspace, &answering->bound)
+                                          : cake__context_covers(cake__keyspace_context(keyspace), &answering->bound));
+}
+
+/* Returns 1 if there is more to do, 0 at the end, or an error. */
+static int walk_on(answering_t *answering)
+{
+    cake__range_list_t *list = &answering->list;
+    if (list->ranges == NULL && !may_begin(answering))
+        return ++answering->polls > BOUND_POLLS_MAX ? CAKE_EBUSY : 1;
+    const cake__context_t *bound = answering->is_bounded ? &answering->bound : NULL;
+    const int err = list->ranges != NULL
+                        ? 0
+                        : cake__range_list_init(list, answering->keyspace, bound, answering->bits, answering->index);
+    if (err != 0)
+        return err == CAKE_EINVAL ? CAKE_EPARSE : err;
+    return answering->kind == CAKE__COMPARE_LIST ? cake__range_list_step(list) : cake_ranges_step(list->ranges);
 }
 
 static void on_step(void *arg)
@@ -231,11 +272,10 @@ static void on_step(void *arg)
     answering_t *answering = arg;
     cake_env_t *env = answering->store->env;
     bool is_list = answering->kind == CAKE__COMPARE_LIST;
-    int more = cake__store_is_stopping(answering->store) ? CAKE_ECLOSED
-               : is_list                                 ? cake__range_list_step(&answering->list)
-                                                         : cake_ranges_step(answering->list.ranges);
+    int more = cake__store_is_stopping(answering->store) ? CAKE_ECLOSED : walk_on(answering);
     if (more > 0) {
-        env->ops->timer_arm(env, &answering->timer, cake__now_ns(env));
+        const uint64_t pause_ms = answering->list.ranges == NULL ? BOUND_POLL_MS : 0;
+        env->ops->timer_arm(env, &answering->timer, cake__deadline_ns(env, pause_ms));
         return;
     }
     answering->err = more;
@@ -292,23 +332,23 @@ static int read_request(answering_t *answering, cake__reader_t *reader)
 {
     cake_slice_t name = cake__get_string(reader, CAKE_KEYSPACE_NAME_MAX);
     uint8_t kind = cake__get_u8(reader);
-    uint32_t index = 0;
     answering->bits = cake__get_u8(reader);
     if (reader->err != 0 || kind > CAKE__COMPARE_ROW || answering->bits > CAKE__COMPARE_BITS)
         return CAKE_EPARSE;
     answering->kind = (cake__compare_kind_t)kind;
     const uint8_t *id = kind == CAKE__COMPARE_ROW ? cake__get_bytes(reader, sizeof answering->id) : NULL;
     if (kind == CAKE__COMPARE_LIST)
-        index = cake__get_u32(reader);
-    int err = cake__reader_done(reader) ? 0 : CAKE_EPARSE;
+        answering->index = cake__get_u32(reader);
+    answering->is_bounded = kind != CAKE__COMPARE_ROW && reader->err == 0 && cake__reader_left(reader) > 0;
+    int err = answering->is_bounded ? cake__context_decode(&answering->bound, reader) : 0;
+    if (err == 0 && (!cake__reader_done(reader) || answering->bound.reference != 0))
+        err = CAKE_EPARSE;
     if (err == 0 && id != NULL)
         memcpy(&answering->id, id, sizeof answering->id);
     if (err == 0)
         err = cake__keyspace_find(answering->store, name, false, &answering->keyspace);
     if (err == 0 && answering->keyspace->is_unlisted)
         err = pin_copy(answering);
-    if (err == 0 && kind != CAKE__COMPARE_ROW)
-        err = cake__range_list_init(&answering->list, answering->keyspace, answering->bits, index);
     return err == CAKE_EINVAL ? CAKE_EPARSE : err;
 }
 
@@ -328,6 +368,7 @@ void cake__handle_compare(cake_rpc_call_t *call, void *arg)
     answering->store = store;
     answering->call = call;
     answering->timer = CAKE_TIMER_INIT(on_step, answering);
+    cake__context_init(&answering->bound, store->alloc);
     cake__buf_init(&answering->out, store->alloc);
     answering->err = read_request(answering, &reader);
     cake__put_hail(store, &answering->out);

@@ -2,6 +2,7 @@
  *
  *   verify.c         the call: one keyspace after the other; this node's storage against its set
  *   verify_peers.c   this node's set against that of each replica, by ranges
+ *   differences.c    the documents that differ there
  *   compare.c        what other nodes are asked for that, and how they answer
  *
  * All but answering runs on the caller's thread. For what belongs to the loop or to a lane it has a function run there,
@@ -12,7 +13,8 @@
 #include "store/documents/task.h"
 #include "store/store.h"
 
-#define CAKE__COMPARE_RANGES   256u /* that differ, of one keyspace and replica; more are found by the next call */
+#define CAKE__COMPARE_RANGES   256u   /* that differ, of one keyspace and replica; more are found by the next call */
+#define CAKE__DIFFERENCES_MAX  65536u /* of one keyspace and replica; more are found by the next call */
 #define CAKE__VERIFY_PEERS_MAX 256u
 #define CAKE__COMPARE_BITS     12u
 #define CAKE__COMPARE_RECORDS  65536u /* of one range */
@@ -31,7 +33,6 @@ typedef struct cake__verifying {
     uint64_t epoch;                  /* The peers of a shard were chosen in this epoch. */
     bool has_all;                    /* no replica was left out so far (cake__verify_note_absent) */
     bool has_forgotten;              /* a former one is, and may come back */
-    uint64_t extra_ns;               /* The extra tries to compare busy keyspaces have taken this long. */
     cake__buf_t own;                 /* key and value of a row of this node */
     /* The last copy that was written again in this keyspace, and what it had to be above. They have old stamps, and the
      * stamps of an actor rise with its seqs: so they get actors of their own. 0: none yet. */
@@ -73,6 +74,28 @@ int cake__verify_read(cake__verifying_t *verifying, const cake_record_t *record,
 /* ---- verify_peers.c -----------------------------------------------------------------------------------------------*/
 int cake__verify_peers(cake__verifying_t *verifying);
 
+/* ---- differences.c ------------------------------------------------------------------------------------------------*/
+typedef struct cake__difference {
+    cake_id_t id;
+    cake_dot_t live[2]; /* of what each side has listed; no actor: nothing */
+    cake_hlc_t version; /* of the newest copy, once they are put in order */
+} cake__difference_t;
+
+typedef struct cake__differences {
+    cake__verifying_t *verifying;
+    cake__context_t seen; /* Both sides had these writes when the differences were found. */
+    cake__difference_t *items;
+    size_t count, capacity;
+    cake_hlc_t cleared_below; /* by the last drop that any replica knows of, if documents differ */
+    bool may_heal;            /* it is asked for, and all have answered about that drop */
+} cake__differences_t;
+
+/* Drops the difference if there are too many for one verification. Returns 0 or CAKE_ENOMEM. */
+int cake__differences_add(cake__differences_t *differences, const cake__difference_t *difference);
+/* Reports and repairs the differences that later writes do not explain. Returns CAKE_EUNAVAILABLE if one of them cannot
+ * be judged, because no replica with that document has replied. */
+int cake__differences_report(cake__differences_t *differences, uint16_t node_id);
+
 /* ---- compare.c ----------------------------------------------------------------------------------------------------*/
 /* Sends a request and waits for the answer. The request begins with cake__compare_put_head; what follows depends on its
  * kind. */
@@ -83,6 +106,8 @@ bool cake__compare_get_row(cake__compare_answer_t *comparison, cake__compared_ro
 void cake__compare_end(cake__compare_answer_t *comparison);
 /* Whether the sums, which are complete, stand for the context of the keyspace as it is now. On the loop. */
 bool cake__sums_are_final(const cake__held_t *keyspace, const cake_ranges_t *ranges);
+/* Returns whether the set shows the effects of all writes in the bound. Call it on the loop. */
+bool cake__has_applied(const cake__held_t *keyspace, const cake__context_t *bound);
 /* Whether a wipe of this key may have been dropped since the set had this epoch. Then nothing tells any more that it
  * takes a row which was read before. On the loop. */
 bool cake__wipe_may_have_passed(const cake__held_t *keyspace, cake_slice_t key, uint64_t epoch);
@@ -96,7 +121,9 @@ typedef struct cake__range_list {
     size_t count, capacity;
     const cake_alloc_t *alloc;
 } cake__range_list_t;
-int cake__range_list_init(cake__range_list_t *list, cake__held_t *keyspace, uint32_t bits, uint32_t index);
+/* Unless `bound` is NULL, the list has only the records of that context. */
+int cake__range_list_init(cake__range_list_t *list, cake__held_t *keyspace, const cake__context_t *bound, uint32_t bits,
+                          uint32_t index);
 int cake__range_list_step(cake__range_list_t *list); /* 1: there is more; 0; CAKE_ENOMEM, CAKE_ETOOBIG */
 void cake__range_list_free(cake__range_list_t *list);
 

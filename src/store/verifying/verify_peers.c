@@ -2,55 +2,50 @@
  * documents. If the sums of a range differ all the same, there is damage: a row was lost, or came back, while a node
  * was down, and the node loaded what was there. The contexts do not show that, so no session would ever mend it.
  *
- * The newest copy that any replica has is kept, also if it is a delete: it is written again, with a stamp right behind
- * its own. So it wins over what the others have, but not over a write that they take meanwhile. Where one side has
- * nothing at all, nobody can tell which of both is right, and the document stays, unless a drop or wipe takes it. */
+ * The first attempt needs a moment at which both contexts are equal. Under steady writes there is none, so the second
+ * attempt is *bounded*: both sides consider only the records of one fixed context, the bound, which both have seen.
+ * Later writes can only remove such records, and they do that at different times on the two sides. Therefore:
+ *
+ *   1. A range whose sums are equal once has no damage. The sums are repeated while they clear further ranges.
+ *   2. The remaining ranges are listed.
+ *   3. The bound is raised to everything that either side has seen by then, and those ranges are listed again. Any
+ *      write that explained a difference has now reached both sides, so a difference in both lists is no delay. */
 
-#include "crdt/clearing.h"
-#include "hlc/classes.h"
-#include "store/catching_up/reissues.h"
-#include "store/documents/expiry.h"
 #include "store/documents/keyspace.h"
-#include "store/documents/lane.h"
-#include "store/documents/task.h"
-#include "store/documents/wipe.h"
-#include "store/replicas/peers.h"
-#include "store/syncing/wait.h"
-#include "store/sending/distributor.h"
 #include "store/store.h"
+#include "store/syncing/wait.h"
 #include "store/verifying/verify.h"
 
-#define TRIES_MAX         5u     /* to find both with equal contexts; a sync in between */
-#define EXTRA_TRIES_MAX   50u    /* A comparison may try this much more often to find a gap between writes. */
-#define EXTRA_MS          10000u /* The extra tries of one verification take at most this long together. */
-#define RECORDS_PER_RANGE 64u    /* about, in the finest */
-#define DIFFERENCES_MAX   65536u /* of one keyspace and replica; more are found by the next call */
-#define SENT_TIMEOUT_MS   1000u
-#define ON_ITS_WAY_MS     10000u /* a replica that was heard so long after a write is taken to have it */
+#include <stdlib.h>
 
-typedef struct {
-    cake_id_t id;
-    cake_dot_t live[2]; /* of what each side has listed; no actor: nothing */
-    cake_hlc_t version; /* of the newest copy, once they are put in order */
-} difference_t;
+#define TRIES_MAX         5u  /* A busy comparison, or a step of a bounded one, is tried this often. */
+#define SUM_ROUNDS_MAX    64u /* A bounded comparison repeats its sums at most this often. */
+#define RECORDS_PER_RANGE 64u /* about, in the finest */
+#define SENT_TIMEOUT_MS   1000u
+#define RANGES            (1u << CAKE__COMPARE_BITS)
 
 /* One side of a comparison. */
 typedef struct {
     cake__verifying_t *verifying;
+    uint16_t node_id; /* This is the other side. */
     uint32_t bits, index;
     cake_ranges_t *ranges;
     cake__range_list_t list;
     uint64_t context_hash;
     uint64_t *sums;
     bool is_exact;
-    cake__context_t seen; /* C of both, if ranges differ */
     /* Documents that differ. They are healed only once all have been found: healing is a write, and changes the
      * contexts. */
-    difference_t *differences;
-    size_t count, capacity;
-    cake_hlc_t cleared_below; /* by the last drop that any replica knows of, if documents differ */
-    bool may_heal;            /* it is asked for, and all have answered about that drop */
+    cake__differences_t differences;
+    cake__buf_t bound;         /* This is the encoding of differences.seen. It is empty unless that is a bound. */
+    cake__buf_t their_context; /* The other side had this encoded context at the end of its last bounded list. */
+    bool is_clear[RANGES];     /* These ranges have no damage. */
 } ours_t;
+
+static const cake__context_t *bound_of(const ours_t *ours)
+{
+    return ours->bound.len > 0 ? &ours->differences.seen : NULL;
+}
 
 /* ---- this node's set: on the loop ---------------------------------------------------------------------------------*/
 
@@ -58,10 +53,10 @@ static int begin_sums(void *arg)
 {
     ours_t *ours = arg;
     cake_orswot_t *set = ours->verifying->keyspace->set;
-    ours->bits = 0;
+    ours->bits = bound_of(ours) != NULL ? CAKE__COMPARE_BITS : 0;
     while (ours->bits < CAKE__COMPARE_BITS && cake_orswot_live(set) >> ours->bits > RECORDS_PER_RANGE)
         ours->bits += CAKE_RANGE_BITS_STEP;
-    return cake_ranges_new(set, ours->bits, &ours->ranges);
+    return cake__ranges_new_within(set, ours->bits, bound_of(ours), &ours->ranges);
 }
 
 static int step_sums(void *arg)
@@ -74,8 +69,10 @@ static int end_sums(void *arg)
 {
     ours_t *ours = arg;
     const cake_alloc_t *alloc = ours->verifying->store->alloc;
-    ours->is_exact = ours->ranges != NULL && cake__sums_are_final(ours->verifying->keyspace, ours->ranges);
+    ours->is_exact = ours->ranges != NULL &&
+                     (bound_of(ours) != NULL || cake__sums_are_final(ours->verifying->keyspace, ours->ranges));
     ours->context_hash = cake__context_hash(cake__keyspace_context(ours->verifying->keyspace));
+    cake__free(alloc, ours->sums);
     ours->sums = ours->is_exact ? cake__malloc(alloc, sizeof(uint64_t) << ours->bits) : NULL;
     for (uint32_t i = 0; ours->sums != NULL && i >> ours->bits == 0; i++)
         ours->sums[i] = cake_ranges_fingerprint(ours->ranges, ours->bits, i, NULL);
@@ -99,7 +96,10 @@ static int sum_ours(ours_t *ours)
 static int begin_list(void *arg)
 {
     ours_t *ours = arg;
-    return cake__range_list_init(&ours->list, ours->verifying->keyspace, ours->bits, ours->index);
+    cake__held_t *keyspace = ours->verifying->keyspace;
+    if (bound_of(ours) != NULL && !cake__has_applied(keyspace, bound_of(ours)))
+        return CAKE_EBUSY;
+    return cake__range_list_init(&ours->list, keyspace, bound_of(ours), ours->bits, ours->index);
 }
 
 static int step_list(void *arg)
@@ -109,13 +109,31 @@ static int step_list(void *arg)
     const cake__context_t *context = cake__keyspace_context(ours->verifying->keyspace);
     if (more == 0)
         ours->context_hash = cake__context_hash(context);
-    return more == 0 && cake__context_is_empty(&ours->seen) ? cake__context_copy(&ours->seen, context) : more;
+    cake__context_t *seen = &ours->differences.seen;
+    return more == 0 && bound_of(ours) == NULL && cake__context_is_empty(seen) ? cake__context_copy(seen, context)
+                                                                               : more;
 }
 
 static int end_list(void *arg)
 {
     cake__range_list_free(arg);
     return 0;
+}
+
+/* Sets the bound to everything that this node has seen, and that the other side had seen in its last list. */
+static int raise_bound(void *arg)
+{
+    ours_t *ours = arg;
+    cake__context_t *seen = &ours->differences.seen, theirs;
+    cake__reader_t reader = cake__reader(ours->their_context.data, ours->their_context.len);
+    cake__context_init(&theirs, seen->alloc);
+    int err = cake__context_copy(seen, cake__keyspace_context(ours->verifying->keyspace));
+    if (err == 0 && ours->their_context.len > 0 && (err = cake__context_decode(&theirs, &reader)) == 0)
+        err = cake__context_join(seen, &theirs);
+    cake__context_free(&theirs);
+    cake__buf_free(&ours->bound);
+    cake__context_encode(seen, &ours->bound);
+    return err != 0 ? err : ours->bound.err;
 }
 
 static int forget_seen(void *arg)
@@ -135,324 +153,6 @@ static int list_ours(ours_t *ours)
     if (err == 0 && ours->list.count > 1)
         cake__sort(ours->list.records, ours->list.count, sizeof *ours->list.records, cake__by_id);
     return err;
-}
-
-/* ---- one document that differs ------------------------------------------------------------------------------------*/
-
-typedef struct {
-    const cake__verifying_t *verifying;
-    const cake_id_t *id;
-    cake_record_t record;
-    bool has_record;
-    uint64_t epoch; /* of the set */
-} look_t;
-
-static int look(void *arg)
-{
-    look_t *look = arg;
-    const cake_orswot_t *set = look->verifying->keyspace->set;
-    look->has_record = cake_orswot_get(set, look->id, &look->record);
-    look->epoch = cake__orswot_epoch(set);
-    return 0;
-}
-
-/* A wipe leaves the write its dot. Of two rows of one write, the one that is gone is the later. */
-static bool was_taken(const cake__compared_row_t *row, const cake__compared_row_t *other)
-{
-    return cake__dot_equal(row->record.dot, other->record.dot) &&
-           cake__compare_is_gone(&other->record, &other->value) && !cake__compare_is_gone(&row->record, &row->value);
-}
-
-/* The newest row that this node and the replicas have now, live or deleted. An error also if one of them does not
- * answer: it may have a newer one. *row then is the newest of the others, without a stamp if there is none. */
-static int find_newest(cake__verifying_t *verifying, look_t *ours, cake__compare_answer_t *answer,
-                       cake__compared_row_t *row)
-{
-    int err = cake__run_on_loop(verifying->store->env, look, ours);
-    if (err != 0)
-        return err;
-    err = ours->has_record ? cake__verify_read(verifying, &ours->record, row) : 0;
-    bool has_row = ours->has_record && err == 0;
-    if (has_row && row->value.expires)
-        row->record.is_tombstone = false; /* as it is stored: an absent replica may have changed the deadline */
-    cake__buf_t request;
-    cake__buf_init(&request, verifying->store->alloc);
-    cake__compare_put_head(&request, verifying->keyspace->name, CAKE__COMPARE_ROW, 0);
-    cake__put_bytes(&request, ours->id->bytes, sizeof ours->id->bytes);
-    for (size_t i = 0; i < verifying->peer_count; i++) {
-        cake__compare_answer_t other;
-        cake__compared_row_t theirs;
-        int failed = cake__compare_ask(verifying->store, verifying->peers[i], &request, &other);
-        bool has_theirs = failed == 0 && cake__compare_get_row(&other, &theirs);
-        if (has_row && has_theirs && was_taken(row, &theirs))
-            row->record.is_tombstone = true;
-        bool is_taken = has_row && has_theirs && was_taken(&theirs, row); /* then theirs tells the deadline */
-        if (is_taken)
-            theirs.record.is_tombstone = true;
-        if (failed != 0) {
-            err = failed == CAKE_ENOTFOUND ? err : failed; /* it has nothing of this keyspace yet */
-        } else if (has_theirs && (!has_row || is_taken || cake__beats(&theirs.record, &row->record))) {
-            cake__compare_end(answer);
-            *answer = other;
-            *row = theirs;
-            has_row = true;
-        } else {
-            cake__compare_end(&other);
-        }
-    }
-    cake__buf_free(&request);
-    if (!has_row)
-        *row = (cake__compared_row_t){0};
-    return err;
-}
-
-typedef struct {
-    cake__task_t task;
-    cake__verifying_t *verifying;
-    const look_t *look;
-    const cake__compared_row_t *newest;
-    cake__value_t value;
-    cake__buf_t headed; /* the value, if it has got a new head */
-    cake_record_t record;
-    cake_gate_t gate;
-    int err;
-} renewal_t;
-
-/* The next stamp above the copy. After a later copy that takes another actor. Above H the others take it at once, but
- * there it may win over a write that only an absent node has. Then it stays below, and a session brings it. Any node
- * may change the deadline meanwhile, and knows by a reissuer's actor that it has to do so again (reissues.h). */
-static cake_record_t renew(cake__verifying_t *verifying, const cake_record_t *newest, const cake__set_change_t *change)
-{
-    cake_store_t *store = verifying->store;
-    uint16_t node_id = cake_node_id(store->node);
-    (void)cake__verify_note_absent(verifying);
-    bool is_one_absent = !verifying->has_all || verifying->has_forgotten;
-    cake_hlc_t horizon = is_one_absent ? 0 : cake__change_summary(change)->horizon;
-    cake_hlc_t above = cake__max_u64(cake__version_hlc(newest), horizon);
-    if (verifying->renewed.actor == 0 || above < verifying->renewed_above) {
-        verifying->renewed = (cake_dot_t){.actor = cake__actor_of(cake__draw_u64(store->env), node_id)};
-        verifying->renewed.actor |= CAKE__REISSUER_BITS;
-        verifying->renewed_hlc = 0;
-        cake__actor_is_born(store, verifying->renewed.actor);
-    }
-    verifying->renewed_above = above;
-    cake_hlc_t least = cake__max_u64(above, verifying->renewed_hlc) + 1;
-    return (cake_record_t){.id = newest->id,
-                           .hlc = least + (node_id - least) % CAKE__STAMP_CLASSES,
-                           .dot = {verifying->renewed.actor, verifying->renewed.seq + 1},
-                           .is_tombstone = newest->is_tombstone};
-}
-
-/* A replica may lack this write, and have deleted what it comes from. A copy is newer than its stamp. */
-static bool may_be_unseen(cake__held_t *keyspace, const cake_record_t *record)
-{
-    CAKE_LIST_FOR_EACH(link, &keyspace->store->peers->all)
-    {
-        const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        const cake__acked_t *acked = cake__keyspace_acked(keyspace, peer->node_id, false);
-        bool has_told = acked != NULL && cake__context_contains(&acked->context, record->dot);
-        has_told |= peer->equal_version != 0 && keyspace->changed_version <= peer->equal_version;
-        if ((cake__peer_has_vote(peer) || cake__peer_is_forgotten(peer)) && !has_told &&
-            peer->heard_wall_ms <= cake_hlc_unix_ms(record->hlc) + ON_ITS_WAY_MS)
-            return true;
-    }
-    return cake__is_reissuer(record->dot.actor);
-}
-
-/* The copy is a new version, which would win over a deadline that is changed elsewhere, and outlive a delete whose
- * tombstone an absent replica has dropped. So it names its original, as that of a repair does. */
-static int name_original(renewal_t *renewal)
-{
-    cake__held_t *keyspace = renewal->task.keyspace;
-    const cake_record_t *record = &renewal->newest->record;
-    cake__value_t *value = &renewal->value;
-    const cake_slice_t plain = cake__value_plain(value);
-    uint64_t now_ms = may_be_unseen(keyspace, record) ? cake__wall_ms(keyspace->store->env) : UINT64_MAX;
-    const cake__lineage_t lineage = cake__copy_lineage(record, value, now_ms);
-    size_t len = cake__head_len(cake__lineage_follows(&lineage));
-    bool takes_head = cake__copy_takes_head(keyspace->store, keyspace->has_deadlines, value);
-    if (record->is_tombstone || !takes_head || plain.len > CAKE__UNIT_BYTES_MAX - len)
-        return 0;
-    uint8_t head[CAKE__DEADLINE_BYTES + CAKE__BOTH_BYTES];
-    cake__deadline_put(head, cake__value_expires_ms(value), 0);
-    cake__deadline_add(head, &lineage);
-    cake__put_bytes(&renewal->headed, head, len);
-    cake__put_bytes(&renewal->headed, plain.data, plain.len);
-    value->value = cake__buf_slice(&renewal->headed);
-    value->expires = true;
-    return renewal->headed.err;
-}
-
-/* Not if something has become of the document here since it was looked at: also a delete, or one whose tombstone was
- * dropped. Nor while a repair may be about to remove it, since it would not remove what is written anew. */
-static int stage_renewal(cake__task_t *task, cake__set_change_t *change)
-{
-    renewal_t *renewal = CAKE_CONTAINER_OF(task, renewal_t, task);
-    cake__verifying_t *verifying = renewal->verifying;
-    const look_t *look = renewal->look;
-    const cake_orswot_t *set = task->keyspace->set;
-    cake_record_t record;
-    cake_verdict_t verdict;
-    bool has_record = cake__change_find(change, look->id, &record, NULL);
-    bool is_as_seen = has_record == look->has_record && cake__orswot_epoch(set) == look->epoch &&
-                      (!has_record || cake__dot_equal(record.dot, look->record.dot));
-    bool is_in_repair = cake__version_hlc(&renewal->newest->record) <= cake__orswot_floor(set);
-    renewal->err = !cake__orswot_is_joined(set) ? CAKE_ENOTJOINED
-                   : !is_as_seen                ? CAKE_ECONFLICT
-                   : is_in_repair               ? CAKE_EBUSY
-                                                : name_original(renewal);
-    if (renewal->err != 0)
-        return 0;
-    renewal->record = renew(verifying, &renewal->newest->record, change);
-    int err = cake__change_receive(change, &renewal->record, CAKE_SOURCE_SYNC, &renewal->value, &verdict);
-    if (err != 0)
-        return err;
-    if (cake__context_contains(cake__change_context(change), renewal->record.dot)) {
-        verifying->renewed = renewal->record.dot;
-        verifying->renewed_hlc = renewal->record.hlc;
-    } else {
-        renewal->err = CAKE_EDRIFT; /* the copy is further ahead than this node takes */
-    }
-    return 0;
-}
-
-/* Without memory for a unit the others get it by a session. */
-static void finish_renewal(cake__task_t *task, int err)
-{
-    renewal_t *renewal = CAKE_CONTAINER_OF(task, renewal_t, task);
-    cake__held_t *keyspace = task->keyspace;
-    cake_store_t *store = keyspace->store;
-    renewal->err = err != 0 ? err : renewal->err;
-    if (err != 0)
-        renewal->verifying->renewed.actor = 0; /* its dot may be on disk all the same */
-    cake__unit_t *unit = renewal->err != 0
-                             ? NULL
-                             : cake__unit_of(store, cake__slice_str(keyspace->name), &renewal->record, &renewal->value);
-    if (unit != NULL) {
-        unit->keyspace = keyspace;
-        unit->last = renewal->record.dot;
-        cake__distribute(store, unit);
-        cake__unit_release(store, unit);
-    }
-    store->env->ops->gate_open(store->env, &renewal->gate);
-}
-
-static int begin_renewal(void *arg)
-{
-    renewal_t *renewal = arg;
-    cake__held_t *keyspace = renewal->task.keyspace;
-    if (cake__store_is_stopping(keyspace->store))
-        return CAKE_ECLOSED;
-    cake__lane_submit(keyspace->lane, &renewal->task);
-    return 0;
-}
-
-/* The newest one is written again here. */
-static bool heal(cake__verifying_t *verifying, const look_t *ours, const cake__compared_row_t *row)
-{
-    renewal_t renewal = {.verifying = verifying, .look = ours, .newest = row, .value = row->value};
-    renewal.task = (cake__task_t){.keyspace = verifying->keyspace,
-                                  .bytes = row->value.value.len,
-                                  .stage = stage_renewal,
-                                  .finish = finish_renewal,
-                                  .is_apart = true}; /* its dot is not among those that are sent ahead */
-    cake__buf_init(&renewal.headed, verifying->store->alloc);
-    int err = cake__run_and_wait(verifying->store->env, begin_renewal, &renewal, &renewal.gate);
-    cake__buf_free(&renewal.headed);
-    return err == 0 && renewal.err == 0;
-}
-
-/* The newest wipe that any replica has for this key; without a stamp if there is none. Errors as find_newest. */
-static int find_wipe(cake__verifying_t *verifying, cake_slice_t key, cake_record_t *wipe)
-{
-    cake__wipe_key_t wipe_key;
-    cake_id_t id;
-    *wipe = (cake_record_t){0};
-    if (!cake__wipe_key(key, &wipe_key) || cake__key_id(cake__slice(wipe_key.data, wipe_key.len), &id) != 0)
-        return 0;
-    cake__compared_row_t row = {0};
-    cake__compare_answer_t answer = {0};
-    look_t ours = {.verifying = verifying, .id = &id};
-    const cake__buf_t borrowed = verifying->own; /* by the row of the document */
-    cake__buf_init(&verifying->own, verifying->store->alloc);
-    int err = find_newest(verifying, &ours, &answer, &row);
-    if (cake__is_wipe(&row.value))
-        *wipe = row.record;
-    cake__compare_end(&answer);
-    cake__buf_free(&verifying->own);
-    verifying->own = borrowed;
-    return err;
-}
-
-/* Each node takes a document away by itself, at its deadline. That does not explain an older write on one side. */
-static bool is_ending(const cake__verifying_t *verifying, const difference_t *difference,
-                      const cake__compared_row_t *row)
-{
-    for (size_t i = 0; i < CAKE_COUNT_OF(difference->live); i++) {
-        if (difference->live[i].actor != 0 && !cake__dot_equal(difference->live[i], row->record.dot))
-            return false;
-    }
-    uint64_t expires_ms = cake__value_expires_ms(&row->value);
-    uint64_t earliest_ms = cake__max_u64(expires_ms, CAKE_CLOCK_MAX_DRIFT_MS + 1) - CAKE_CLOCK_MAX_DRIFT_MS;
-    return expires_ms != 0 && cake__is_over(verifying->store, earliest_ms);
-}
-
-/* What was written since they were compared is no damage. False: nobody who has the document has answered, so that it
- * may only be about to end. */
-static bool tell_difference(const ours_t *compared, uint16_t node_id, const difference_t *difference)
-{
-    cake__verifying_t *verifying = compared->verifying;
-    const cake_id_t *id = &difference->id;
-    cake__compared_row_t row = {0};
-    cake__compare_answer_t answer = {0};
-    look_t ours = {.verifying = verifying, .id = id};
-    int err = find_newest(verifying, &ours, &answer, &row);
-    if (row.record.hlc == 0)
-        return err == 0; /* it has gone everywhere since */
-    /* Sums are compared only once both have swept: who has seen the wipe, and still has the document, keeps it. */
-    cake_record_t wipe;
-    bool has_answers = find_wipe(verifying, row.value.key, &wipe) == 0 && err == 0;
-    bool is_taken = cake__version_hlc(&row.record) < cake__version_hlc(&wipe);
-    row.record.is_tombstone |= is_taken || cake__version_hlc(&row.record) < compared->cleared_below;
-    bool is_damage =
-        is_taken ? cake__context_contains(&compared->seen, wipe.dot) : !is_ending(verifying, difference, &row);
-    if (is_damage && cake__context_contains(&compared->seen, row.record.dot)) {
-        bool is_healed = has_answers && compared->may_heal && heal(verifying, &ours, &row);
-        cake__verify_tell(verifying, CAKE_DAMAGE_DIFFERENT, node_id, id, row.value.key, is_healed);
-    }
-    cake__compare_end(&answer);
-    return true;
-}
-
-/* Of the newest row of this id; 0: there is none. Errors as find_newest. */
-static int find_version(cake__verifying_t *verifying, const cake_id_t *id, cake_hlc_t *version)
-{
-    cake__compared_row_t row = {0};
-    cake__compare_answer_t answer = {0};
-    look_t ours = {.verifying = verifying, .id = id};
-    int err = find_newest(verifying, &ours, &answer, &row);
-    *version = cake__version_hlc(&row.record);
-    cake__compare_end(&answer);
-    return err;
-}
-
-static int by_version(const void *a, const void *b)
-{
-    const difference_t *left = a, *right = b;
-    return left->version < right->version ? -1 : left->version > right->version;
-}
-
-/* The oldest are healed first, so that one actor does for all. Lists do not tell versions, and the rows are too much to
- * keep: so the replicas are asked for each of them now, and again when it is healed. */
-static void prepare_healing(ours_t *ours)
-{
-    const cake_id_t clearing = cake__clearing_id();
-    cake_hlc_t dropped;
-    ours->may_heal = find_version(ours->verifying, &clearing, &dropped) == 0;
-    ours->cleared_below = dropped == 0 ? 0 : dropped + 1;
-    for (size_t i = 0; i < ours->count; i++)
-        (void)find_version(ours->verifying, &ours->differences[i].id, &ours->differences[i].version);
-    cake__sort(ours->differences, ours->count, sizeof *ours->differences, by_version);
 }
 
 /* ---- one range ----------------------------------------------------------------------------------------------------*/
@@ -479,20 +179,18 @@ static int read_list(cake__compare_answer_t *answer, const cake_alloc_t *alloc, 
     }
     if (*count > 1)
         cake__sort(*records, *count, sizeof **records, cake__by_id);
-    return cake__reader_done(reader) ? 0 : CAKE_EPARSE;
+    return reader->err == 0 ? 0 : CAKE_EPARSE;
 }
 
-static int note(ours_t *ours, const difference_t *difference)
+/* Only a bounded list is followed by a context. */
+static int read_list_end(ours_t *ours, cake__reader_t *reader)
 {
-    if (ours->count == DIFFERENCES_MAX)
-        return 0;
-    difference_t *more =
-        cake__grow(ours->verifying->store->alloc, ours->differences, ours->count, &ours->capacity, sizeof *more);
-    if (more == NULL)
-        return CAKE_ENOMEM;
-    ours->differences = more;
-    ours->differences[ours->count++] = *difference;
-    return 0;
+    const size_t len = cake__reader_left(reader);
+    if ((len > 0) != (bound_of(ours) != NULL))
+        return CAKE_EPARSE;
+    cake__buf_free(&ours->their_context);
+    cake__put_bytes(&ours->their_context, cake__get_bytes(reader, len), len);
+    return ours->their_context.err;
 }
 
 static int compare_lists(ours_t *ours, const cake_record_t *theirs, size_t count)
@@ -502,19 +200,19 @@ static int compare_lists(ours_t *ours, const cake_record_t *theirs, size_t count
     int err = 0;
     while (err == 0 && (i < list->count || k < count)) {
         int order = i == list->count ? 1 : k == count ? -1 : cake__by_id(&list->records[i], &theirs[k]);
-        const difference_t difference = {.id = order <= 0 ? list->records[i].id : theirs[k].id,
-                                         .live = {order <= 0 ? list->records[i].dot : (cake_dot_t){0},
-                                                  order >= 0 ? theirs[k].dot : (cake_dot_t){0}}};
+        const cake__difference_t difference = {.id = order <= 0 ? list->records[i].id : theirs[k].id,
+                                               .live = {order <= 0 ? list->records[i].dot : (cake_dot_t){0},
+                                                        order >= 0 ? theirs[k].dot : (cake_dot_t){0}}};
         if (order != 0 || !cake__dot_equal(list->records[i].dot, theirs[k].dot))
-            err = note(ours, &difference);
+            err = cake__differences_add(&ours->differences, &difference);
         i += order <= 0;
         k += order >= 0;
     }
     return err;
 }
 
-/* CAKE_EBUSY: one of both was written to since the sums. */
-static int compare_range(ours_t *ours, uint16_t node_id)
+/* CAKE_EBUSY: one of both was written to since the sums, or has not applied the bound. */
+static int compare_range(ours_t *ours)
 {
     cake__verifying_t *verifying = ours->verifying;
     const cake_alloc_t *alloc = verifying->store->alloc;
@@ -526,12 +224,15 @@ static int compare_range(ours_t *ours, uint16_t node_id)
     cake__buf_init(&request, alloc);
     cake__compare_put_head(&request, verifying->keyspace->name, CAKE__COMPARE_LIST, ours->bits);
     cake__put_u32(&request, ours->index);
+    cake__put_bytes(&request, ours->bound.data, ours->bound.len);
     int err = list_ours(ours);
     if (err == 0)
-        err = cake__compare_ask(verifying->store, node_id, &request, &answer);
+        err = cake__compare_ask(verifying->store, ours->node_id, &request, &answer);
     if (err == 0)
         err = read_list(&answer, alloc, &their_hash, &theirs, &count);
-    if (err == 0 && (their_hash != summed_hash || ours->context_hash != summed_hash))
+    if (err == 0)
+        err = read_list_end(ours, &answer.reader);
+    if (err == 0 && bound_of(ours) == NULL && (their_hash != summed_hash || ours->context_hash != summed_hash))
         err = CAKE_EBUSY;
     if (err == 0)
         err = compare_lists(ours, theirs, count);
@@ -544,93 +245,207 @@ static int compare_range(ours_t *ours, uint16_t node_id)
 
 /* ---- one replica --------------------------------------------------------------------------------------------------*/
 
-/* CAKE_EBUSY: the contexts are not equal now. */
-static int sum_both(ours_t *ours, uint16_t node_id, cake__compare_answer_t *answer)
+/* CAKE_EBUSY: the contexts are not equal now, or the other side lacks a part of the bound. */
+static int sum_both(ours_t *ours, cake__compare_answer_t *answer)
 {
     cake__verifying_t *verifying = ours->verifying;
     cake__buf_t request;
     int err = sum_ours(ours);
     cake__buf_init(&request, verifying->store->alloc);
     cake__compare_put_head(&request, verifying->keyspace->name, CAKE__COMPARE_SUMS, ours->bits);
+    cake__put_bytes(&request, ours->bound.data, ours->bound.len);
     if (err == 0)
-        err = ours->is_exact ? cake__compare_ask(verifying->store, node_id, &request, answer) : CAKE_EBUSY;
+        err = ours->is_exact ? cake__compare_ask(verifying->store, ours->node_id, &request, answer) : CAKE_EBUSY;
     cake__buf_free(&request);
     if (err != 0)
         return err;
-    if (cake__get_u64(&answer->reader) != ours->context_hash)
+    if (cake__get_u64(&answer->reader) != ours->context_hash && bound_of(ours) == NULL)
         return CAKE_EBUSY;
     return cake__reader_left(&answer->reader) == sizeof(uint64_t) << ours->bits ? 0 : CAKE_EPARSE;
 }
 
-static int compare_with(cake__verifying_t *verifying, uint16_t node_id)
+static int compare_exactly(ours_t *ours)
 {
-    ours_t ours = {.verifying = verifying};
     cake__compare_answer_t answer = {0};
     uint32_t looked_into = 0;
-    uint64_t ranges = verifying->report->ranges_different;
-    cake__context_init(&ours.seen, verifying->store->alloc);
-    int err = sum_both(&ours, node_id, &answer);
-    uint64_t hash = ours.context_hash;
-    for (ours.index = 0; err == 0 && ours.index >> ours.bits == 0; ours.index++) {
-        if (cake__get_u64(&answer.reader) == ours.sums[ours.index])
+    int err = sum_both(ours, &answer);
+    uint64_t hash = ours->context_hash;
+    for (ours->index = 0; err == 0 && ours->index >> ours->bits == 0; ours->index++) {
+        if (cake__get_u64(&answer.reader) == ours->sums[ours->index])
             continue;
-        ranges++;
         if (looked_into++ == CAKE__COMPARE_RANGES)
             break;
-        err = compare_range(&ours, node_id);
-        ours.context_hash = hash;
+        err = compare_range(ours);
+        ours->context_hash = hash;
     }
     if (err == 0)
-        verifying->report->ranges_different = ranges;
-    if (err == 0 && ours.count > 0 && !verifying->options.only_report)
-        prepare_healing(&ours);
-    bool are_known = true;
-    for (size_t i = 0; err == 0 && i < ours.count; i++)
-        are_known &= tell_difference(&ours, node_id, &ours.differences[i]);
-    if (err == 0 && !are_known)
-        err = CAKE_EUNAVAILABLE;
+        ours->verifying->report->ranges_different += looked_into;
     cake__compare_end(&answer);
-    (void)cake__run_on_loop(verifying->store->env, forget_seen, &ours.seen);
-    cake__free(verifying->store->alloc, ours.sums);
-    cake__free(verifying->store->alloc, ours.differences);
     return err;
 }
+
+/* ---- The bounded comparison -------------------------------------------------------------------------------------- */
 
 static bool is_worth_a_try(int err)
 {
     return err == CAKE_EBUSY || err == CAKE_ENOTFOUND; /* it has not got the keyspace yet */
 }
 
-static bool has_try_left(const cake__verifying_t *verifying, uint32_t tries)
+/* Returns CAKE_ECLOSED or 0, because the next comparison finds out whether the wait has helped. */
+static int exchange_writes(const cake__verifying_t *verifying, uint16_t node_id)
 {
-    return tries < TRIES_MAX ||
-           (tries < TRIES_MAX + EXTRA_TRIES_MAX && verifying->extra_ns < EXTRA_MS * CAKE_NS_PER_MS);
+    int err = cake__wait_sent(verifying->store, SENT_TIMEOUT_MS);
+    if (err != CAKE_ECLOSED) /* cake__sync_once does not wait for shards. */
+        err =
+            verifying->shard != NULL ? cake__sync_shard(verifying->shard, node_id) : cake__sync_once(verifying->store);
+    return err == CAKE_ECLOSED ? err : 0;
 }
 
-/* cake__sync_once does not wait for shards. */
-static int catch_up(const cake__verifying_t *verifying, uint16_t node_id)
+static int run_step(ours_t *ours, int (*step)(ours_t *ours))
 {
-    return verifying->shard != NULL ? cake__sync_shard(verifying->shard, node_id) : cake__sync_once(verifying->store);
+    int err = step(ours);
+    for (uint32_t tries = 1; is_worth_a_try(err) && tries < TRIES_MAX; tries++) {
+        err = exchange_writes(ours->verifying, ours->node_id);
+        err = err != 0 ? err : step(ours);
+    }
+    return err;
+}
+
+static int clear_equal_ranges(ours_t *ours)
+{
+    cake__compare_answer_t answer = {0};
+    const int err = sum_both(ours, &answer);
+    for (uint32_t i = 0; err == 0 && i < RANGES; i++)
+        ours->is_clear[i] |= cake__get_u64(&answer.reader) == ours->sums[i];
+    cake__compare_end(&answer);
+    return err;
+}
+
+static uint32_t count_unclear(const ours_t *ours)
+{
+    uint32_t count = 0;
+    for (uint32_t i = 0; i < RANGES; i++)
+        count += !ours->is_clear[i];
+    return count;
+}
+
+static int clear_by_sums(ours_t *ours)
+{
+    int err = 0;
+    for (uint32_t round = 0, before = RANGES + 1; err == 0 && round < SUM_ROUNDS_MAX; round++) {
+        const uint32_t unclear = count_unclear(ours);
+        if (unclear == 0 || unclear == before)
+            break;
+        before = unclear;
+        err = run_step(ours, clear_equal_ranges);
+    }
+    return err;
+}
+
+/* Lists the first ranges that are not clear, and clears those without a difference. */
+static int list_unclear(ours_t *ours, uint32_t count)
+{
+    int err = 0;
+    for (ours->index = 0; err == 0 && count > 0 && ours->index < RANGES; ours->index++) {
+        const size_t before = ours->differences.count;
+        if (ours->is_clear[ours->index])
+            continue;
+        err = run_step(ours, compare_range);
+        ours->is_clear[ours->index] = ours->differences.count == before && before < CAKE__DIFFERENCES_MAX;
+        count--;
+    }
+    return err;
+}
+
+static int by_difference_id(const void *a, const void *b)
+{
+    return memcmp(&((const cake__difference_t *)a)->id, &((const cake__difference_t *)b)->id, sizeof(cake_id_t));
+}
+
+static void keep_repeated(cake__differences_t *differences, cake__difference_t *earlier, size_t earlier_count)
+{
+    size_t kept = 0;
+    cake__sort(earlier, earlier_count, sizeof *earlier, by_difference_id);
+    for (size_t i = 0; i < differences->count; i++) {
+        const cake__difference_t *now = &differences->items[i];
+        const cake__difference_t *then = bsearch(now, earlier, earlier_count, sizeof *earlier, by_difference_id);
+        if (then != NULL && cake__dot_equal(now->live[0], then->live[0]) &&
+            cake__dot_equal(now->live[1], then->live[1]))
+            differences->items[kept++] = *now;
+    }
+    differences->count = kept;
+}
+
+static int list_twice(ours_t *ours)
+{
+    cake__differences_t *differences = &ours->differences;
+    const uint32_t unclear = count_unclear(ours);
+    const uint32_t unlisted = unclear > CAKE__COMPARE_RANGES ? unclear - CAKE__COMPARE_RANGES : 0;
+    int err = list_unclear(ours, unclear - unlisted);
+    if (err != 0 || differences->count == 0)
+        return err;
+    cake__difference_t *earlier = differences->items;
+    const size_t earlier_count = differences->count;
+    differences->items = NULL;
+    differences->count = differences->capacity = 0;
+    err = cake__run_on_loop(ours->verifying->store->env, raise_bound, ours);
+    if (err == 0)
+        err = list_unclear(ours, count_unclear(ours) - unlisted);
+    keep_repeated(differences, earlier, earlier_count);
+    cake__free(ours->verifying->store->alloc, earlier);
+    return err;
+}
+
+/* Returns CAKE_EPARSE if the other side is too old to know bounds. */
+static int compare_within_bound(ours_t *ours)
+{
+    int err = cake__run_on_loop(ours->verifying->store->env, raise_bound, ours);
+    for (uint32_t tries = 0; err == 0 && ours->differences.count == 0 && count_unclear(ours) > 0; tries++) {
+        err = tries == TRIES_MAX ? CAKE_EBUSY : clear_by_sums(ours);
+        err = err != 0 ? err : list_twice(ours);
+    }
+    if (err == 0)
+        ours->verifying->report->ranges_different += cake__min_u64(count_unclear(ours), CAKE__COMPARE_RANGES);
+    return err;
+}
+
+/* ---- All replicas ------------------------------------------------------------------------------------------------ */
+
+static int compare_with(cake__verifying_t *verifying, uint16_t node_id, int (*compare)(ours_t *ours))
+{
+    const cake_alloc_t *alloc = verifying->store->alloc;
+    ours_t ours = {verifying, node_id, .differences.verifying = verifying, .bound.alloc = alloc,
+                   .their_context.alloc = alloc};
+    cake__context_init(&ours.differences.seen, alloc);
+    int err = compare(&ours);
+    if (err == 0)
+        err = cake__differences_report(&ours.differences, node_id);
+    (void)cake__run_on_loop(verifying->store->env, forget_seen, &ours.differences.seen);
+    cake__free(alloc, ours.sums);
+    cake__free(alloc, ours.differences.items);
+    cake__buf_free(&ours.bound);
+    cake__buf_free(&ours.their_context);
+    return err;
+}
+
+static int verify_peer(cake__verifying_t *verifying, uint16_t node_id)
+{
+    int err = compare_with(verifying, node_id, compare_exactly);
+    if (!is_worth_a_try(err) || (err = compare_with(verifying, node_id, compare_within_bound)) != CAKE_EPARSE)
+        return err;
+    err = CAKE_EBUSY; /* With version 0.4.0 and earlier, only a gap between the writes helps. */
+    for (uint32_t tries = 1; is_worth_a_try(err) && tries < TRIES_MAX; tries++) {
+        err = exchange_writes(verifying, node_id);
+        err = err != 0 ? err : compare_with(verifying, node_id, compare_exactly);
+    }
+    return err;
 }
 
 int cake__verify_peers(cake__verifying_t *verifying)
 {
     verifying->renewed = (cake_dot_t){0};
     for (size_t i = 0; i < verifying->peer_count; i++) {
-        int err = CAKE_EBUSY;
-        for (uint32_t tries = 0; is_worth_a_try(err) && has_try_left(verifying, tries); tries++) {
-            const uint64_t began_ns = cake__now_ns(verifying->store->env);
-            /* What was healed with the replica before has to reach this one first, and what was written just now. While
-             * writes go on there is always something on its way: so most keyspaces do not wait for it. */
-            bool waits = tries > 0 || verifying->renewed.actor != 0;
-            int sent = waits ? cake__wait_sent(verifying->store, SENT_TIMEOUT_MS) : 0;
-            if (sent != CAKE_ECLOSED && tries > 0)
-                sent = catch_up(verifying, verifying->peers[i]);
-            if (sent == CAKE_ECLOSED)
-                return sent;
-            err = compare_with(verifying, verifying->peers[i]);
-            verifying->extra_ns += tries < TRIES_MAX ? 0 : cake__now_ns(verifying->store->env) - began_ns;
-        }
+        const int err = verify_peer(verifying, verifying->peers[i]);
         if (err == CAKE_ECLOSED || err == CAKE_ENOMEM)
             return err;
         verifying->report->not_compared += err != 0;

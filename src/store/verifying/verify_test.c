@@ -129,10 +129,7 @@ static void what_was_lost_before_another_had_it_is_given_up(void **state)
     cake__world_run_for(cluster.world, 30 * SECOND_NS);
     assert_false(cluster_is_equal(&cluster));
     cake_verify_report_t report = verify(&cluster, 1, false, &found);
-    assert_int_equal(report.missing, 2);
-    cluster_wait(&cluster, cluster_is_equal, 20000);
-    report = verify(&cluster, 1, false, &found);
-    assert_true(report.missing == 0 && report.different == 1 && report.healed == 1);
+    assert_true(report.missing == 2 && report.different == 1);
     assert_whole(&cluster);
     for (int id = 1; id <= 2; id++) {
         assert_text(&cluster, id, "k7", "value");
