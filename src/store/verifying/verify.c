@@ -1,5 +1,5 @@
 /* Verifying this node's storage against its set. Both are written to meanwhile. So a first pass over all rows only
- * finds suspects. These are then looked at again one by one in the lane, where no batch comes between the storage and
+ * finds suspects. These are then looked at again in the lane, where no batch comes between the storage and
  * the set. */
 #include "store/verifying/verify.h"
 
@@ -17,6 +17,7 @@
 
 #define SUSPECTS_MAX    65536u /* of one keyspace; more are found by the next call */
 #define SENT_TIMEOUT_MS 5000u
+#define LOOKS_AT_ONCE   256u  /* One visit of the lane screens this many suspects. */
 #define ROWS_AT_ONCE    1024u /* compared with the set in one turn of the loop */
 
 const char *cake_damage_name(cake_damage_kind_t kind)
@@ -549,19 +550,61 @@ static bool heal(cake__verifying_t *verifying, const look_t *look)
     return false;
 }
 
+static bool is_sound(const look_t *look)
+{
+    return look->has_row == look->has_record && (!look->has_row || is_same(&look->row, &look->record));
+}
+
 static int look_at_suspect(cake__verifying_t *verifying, const cake_id_t *id)
 {
     look_t look = {.keyspace = verifying->keyspace, .id = *id};
     int err = in_lane(verifying->keyspace, look_at_row, look_at_record, &look);
     err = err != 0 ? err : look.err;
-    if (err != 0 || (!look.has_row && !look.has_record) ||
-        (look.has_row && look.has_record && is_same(&look.row, &look.record)))
+    if (err != 0 || is_sound(&look))
         return err;
     cake_damage_kind_t kind = !look.has_row      ? CAKE_DAMAGE_MISSING
                               : !look.has_record ? CAKE_DAMAGE_STRANGE
                                                  : CAKE_DAMAGE_WRONG;
     cake__verify_tell(verifying, kind, 0, id, cake__slice(look.key, look.key_len), heal(verifying, &look));
     return 0;
+}
+
+typedef struct {
+    size_t count;
+    look_t looks[];
+} screening_t;
+
+static void look_at_rows(void *arg)
+{
+    screening_t *screening = arg;
+    for (size_t i = 0; i < screening->count; i++)
+        look_at_row(&screening->looks[i]);
+}
+
+static void look_at_records(void *arg)
+{
+    screening_t *screening = arg;
+    for (size_t i = 0; i < screening->count; i++)
+        look_at_record(&screening->looks[i]);
+}
+
+/* Every key that was written during the first pass is a suspect, and each visit of a busy lane waits for a batch. One
+ * visit therefore clears many suspects. The rest get visits of their own, because a repair outdates the other looks. */
+static int look_at_suspects(cake__verifying_t *verifying, const cake_id_t *ids, size_t count)
+{
+    screening_t *screening = cake__malloc(verifying->store->alloc, sizeof *screening + count * sizeof(look_t));
+    if (screening == NULL)
+        return CAKE_ENOMEM;
+    screening->count = count;
+    for (size_t i = 0; i < count; i++)
+        screening->looks[i] = (look_t){.keyspace = verifying->keyspace, .id = ids[i]};
+    int err = in_lane(verifying->keyspace, look_at_rows, look_at_records, screening);
+    for (size_t i = 0; err == 0 && i < count; i++) {
+        if (screening->looks[i].err != 0 || !is_sound(&screening->looks[i]))
+            err = look_at_suspect(verifying, &ids[i]);
+    }
+    cake__free(verifying->store->alloc, screening);
+    return err;
 }
 
 static int verify_storage(cake__verifying_t *verifying)
@@ -571,8 +614,8 @@ static int verify_storage(cake__verifying_t *verifying)
     int err = sweep.records == NULL ? CAKE_ENOMEM : find_suspects(&sweep, verifying->report);
     cake__free(sweep.alloc, sweep.records);
     cake__free(sweep.alloc, sweep.rows);
-    for (size_t i = 0; err == 0 && i < sweep.suspect_count; i++)
-        err = look_at_suspect(verifying, &sweep.suspects[i]);
+    for (size_t i = 0; err == 0 && i < sweep.suspect_count; i += LOOKS_AT_ONCE)
+        err = look_at_suspects(verifying, &sweep.suspects[i], cake__min_u64(sweep.suspect_count - i, LOOKS_AT_ONCE));
     cake__free(sweep.alloc, sweep.suspects);
     return err;
 }
