@@ -92,12 +92,15 @@ def test_a_renamed_command_is_forbidden(cluster: Cluster) -> None:
     with Redis(cluster, "b") as node:
         start(node, renames)
         assert "NOPERM" in str(Client(node.port)("FLUSHALL"))
-        assert "defined in" in str(Client(node.port)("ACL", "SETUSER", "default", "+flushall"))
+        client = Client(node.port)
+        assert client("ACL", "SETUSER", "default", "+flushall", "-set") == b"OK"
+        assert "NOPERM" in str(client("FLUSHALL")) and "NOPERM" in str(client("SET", "key", "value"))
         assert "last administrator" in str(Client(node.port)("ACL", "SETUSER", "default", "off"))
         assert Client(node.port)("CONFIG", "SET", "requirepass", "stored") == b"OK"
         node.stop()
         start(node, renames)
         assert "NOAUTH" in str(Client(node.port)("PING")) and "NOPERM" in str(log_in(node, "stored")("FLUSHALL"))
+        assert "NOPERM" in str(log_in(node, "stored")("SET", "key", "value"))
         assert log_in(node, "stored")("ACL", "USERS") == [b"default"]
 
 

@@ -75,8 +75,8 @@ static bool add_missing_default(file_parser_t *parser, cake__buf_t *bytes, cake_
            parse_lines(parser, "user " CAKE__ACL_DEFAULT " on nopass ~* &* +@all", bytes, outcome);
 }
 
-cake__acl_set_t *cake__acl_file_parse(const cake__acl_file_t *file, const cake_alloc_t *alloc,
-                                      cake__acl_outcome_t *outcome)
+static cake__acl_set_t *parse_file(const cake__acl_file_t *file, const cake_alloc_t *alloc,
+                                   cake__acl_outcome_t *outcome)
 {
     file_parser_t *parser = cake__malloc(alloc, sizeof *parser);
     if (parser == NULL) {
@@ -97,4 +97,78 @@ cake__acl_set_t *cake__acl_file_parse(const cake__acl_file_t *file, const cake_a
     cake__buf_free(&bytes);
     cake__free(alloc, parser);
     return set;
+}
+
+/* The file is parsed twice, because the rules of a user do not show which of their limits come from the denials. */
+cake__acl_set_t *cake__acl_file_parse(const cake__acl_file_t *file, const cake_alloc_t *alloc,
+                                      cake__acl_outcome_t *outcome)
+{
+    const cake_slice_t name = cake__slice_str(CAKE__ACL_DEFAULT);
+    cake__acl_file_t without_denials = *file;
+    without_denials.denials = NULL;
+    cake__acl_set_t *plain = parse_file(&without_denials, alloc, outcome);
+    cake__acl_set_t *set = plain == NULL ? NULL : parse_file(file, alloc, outcome);
+    for (size_t i = 0; i < cake__acl_count(set); i++) {
+        if (cake__acl_is_default(set->users[i].name))
+            set->users[i].inherits_permissions = cake__acl_find(plain, name)->is_unrestricted;
+    }
+    cake__acl_set_release(plain);
+    return set;
+}
+
+/* ---- The composed default user ----------------------------------------------------------------------------------- */
+
+/* The root selector of a user who inherits permissions has the rule "+@all", and then the denials. The result begins
+ * with the space between the two. */
+static cake_slice_t denials_of(const cake__acl_user_t *configured)
+{
+    const size_t skipped = strlen("+@all");
+    cake__reader_t reader = cake__reader(configured->permissions.data, configured->permissions.len);
+    cake__acl_selector_t root = {0};
+    (void)cake__acl_next_selector(&reader, &root);
+    CAKE_ASSERT(cake__slice_has_prefix(root.commands, cake__slice_str("+@all")));
+    return cake__slice((const char *)root.commands.data + skipped, root.commands.len - skipped);
+}
+
+/* The last rule that matches decides, so every selector ends with the denials. A selector only adds rights, so the
+ * selectors that exceed the limit of the buffer can safely be omitted. Returns the selectors that fit. */
+static cake_slice_t subtract_denials(cake_slice_t permissions, cake_slice_t denials, cake__buf_t *out)
+{
+    cake__reader_t reader = cake__reader(permissions.data, permissions.len);
+    size_t complete_len = 0;
+    for (cake__acl_selector_t selector; cake__acl_next_selector(&reader, &selector);) {
+        cake__put_varint(out, selector.commands.len + denials.len);
+        cake__put_bytes(out, selector.commands.data, selector.commands.len);
+        cake__put_bytes(out, denials.data, denials.len);
+        cake__put_string(out, selector.keys);
+        cake__put_string(out, selector.channels);
+        complete_len = out->err == 0 ? out->len : complete_len;
+    }
+    return complete_len == 0 ? cake__acl_nobody.permissions : cake__slice(out->data, complete_len);
+}
+
+static void inherit_permissions(const cake__acl_user_t *configured, const cake__acl_user_t *replicated,
+                                cake__acl_composed_t *out)
+{
+    uint8_t bytes[CAKE__ACL_PERMISSIONS_MAX];
+    cake__buf_t permissions = {.data = bytes, .capacity = sizeof bytes, .max = sizeof bytes};
+    cake__buf_t ticket = {.data = out->ticket, .capacity = sizeof out->ticket, .max = sizeof out->ticket};
+    cake__acl_put_ticket(&ticket, configured->name,
+                         subtract_denials(replicated->permissions, denials_of(configured), &permissions));
+    const bool is_ticket = cake__acl_read_ticket(cake__buf_slice(&ticket), &out->user);
+    CAKE_ASSERT(is_ticket);
+    out->user.inherits_permissions = true;
+}
+
+void cake__acl_compose(const cake__acl_user_t *configured, const cake__acl_user_t *replicated,
+                       cake__acl_composed_t *out)
+{
+    if (configured->inherits_permissions)
+        inherit_permissions(configured, replicated, out);
+    else
+        out->user = *configured;
+    out->user.created = CAKE__ACL_CONFIGURED;
+    out->user.is_on = replicated->is_on;
+    out->user.needs_no_password = replicated->needs_no_password;
+    out->user.passwords = replicated->passwords;
 }

@@ -47,6 +47,37 @@ static void the_default_user_gets_the_password_and_keeps_its_limits(void **state
     check_default("user default on >other (+@all)", false, true);
 }
 
+/* Composes the default user of a node that has only denials, for a replicated user with these rules. */
+static void check_composed(const char *rules, bool may_ping, bool may_echo)
+{
+    static const cake__acl_file_t file = {"", "-flushall", NULL, cake__server_commands};
+    const cake__acl_file_t other = {rules, NULL, NULL, cake__server_commands};
+    const cake_slice_t name = cake__slice_str(CAKE__ACL_DEFAULT);
+    cake__acl_outcome_t outcome;
+    cake__acl_composed_t composed;
+    cake__acl_set_t *configured = cake__acl_file_parse(&file, &cake__libc_alloc, &outcome);
+    cake__acl_set_t *replicated = cake__acl_file_parse(&other, &cake__libc_alloc, &outcome);
+    assert_true(configured != NULL && replicated != NULL);
+    cake__acl_compose(cake__acl_find(configured, name), cake__acl_find(replicated, name), &composed);
+    assert_false(composed.user.is_unrestricted || may_run(&composed.user, "flushall"));
+    assert_int_equal(may_run(&composed.user, "ping"), may_ping);
+    assert_int_equal(may_run(&composed.user, "echo"), may_echo);
+    cake__acl_set_release(configured);
+    cake__acl_set_release(replicated);
+}
+
+static void a_selector_that_has_no_room_for_the_denials_grants_nothing(void **state)
+{
+    char rules[CAKE__ACL_PERMISSIONS_MAX + 64];
+    const int limit = (int)CAKE__ACL_PERMISSIONS_MAX;
+    (void)snprintf(rules, sizeof rules, "user default +ping (+@all ~%0*d)", limit - 44, 0);
+    check_composed(rules, true, true); /* The composed permissions have exactly the greatest size. */
+    (void)snprintf(rules, sizeof rules, "user default +ping (+@all ~%0*d)", limit - 43, 0);
+    check_composed(rules, true, false);
+    (void)snprintf(rules, sizeof rules, "user default +@all ~%0*d", limit - 10, 0);
+    check_composed(rules, false, false);
+}
+
 static void errors_name_the_place_and_hide_passwords(void **state)
 {
     static const char *const cases[][2] = {{"\nhunter2", "line 2"},
@@ -104,6 +135,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(the_default_user_gets_the_password_and_keeps_its_limits),
+        cmocka_unit_test(a_selector_that_has_no_room_for_the_denials_grants_nothing),
         cmocka_unit_test(errors_name_the_place_and_hide_passwords),
         cmocka_unit_test(every_allocation_may_fail),
         cmocka_unit_test(no_random_file_lifts_a_denial),

@@ -14,7 +14,7 @@ struct cake__acl_change {
     void *arg;
     cake__acl_edit_t edit;
     cake__acl_author_t author;
-    cake__acl_user_t user; /* The author's set may be freed, so the change copies what cake__acl_renew reads. */
+    cake__acl_user_t user; /* The author's set may be freed, so the change copies what is_authorized reads. */
     char name[CAKE__ACL_NAME_MAX];
     size_t text_len;      /* The words may include passwords, so their text is erased before it is freed. */
     cake_slice_t words[]; /* The text of the words follows the array. */
@@ -139,7 +139,12 @@ static bool is_authorized(const cake__acl_set_t *set, const cake__acl_author_t *
 {
     if (author->user == NULL)
         return true;
-    const cake__acl_user_t *user = cake__acl_renew(set, author->user, &author->login);
+    const bool is_composed = author->user->created == CAKE__ACL_CONFIGURED;
+    const cake__acl_user_t *user =
+        is_composed ? cake__acl_renew_configured(cake__acl_find(set, author->user->name), &author->login)
+                    : cake__acl_renew(set, author->user, &author->login);
+    if (is_composed && !author->user->inherits_permissions)
+        return user != NULL; /* The composed user has only its credentials from the set. */
     const cake_slice_t argv[] = {cake__slice_str(author->command->name), cake__slice_str(author->subcommand->name)};
     return user != NULL &&
            cake__acl_check(user->permissions, author->command, argv, CAKE_COUNT_OF(argv)).reason == CAKE__ACL_ALLOWED;
@@ -170,8 +175,10 @@ static void copy_author(cake__acl_change_t *change, const cake__acl_author_t *au
     if (user == NULL)
         return;
     memcpy(change->name, user->name.data, user->name.len);
-    change->user = (cake__acl_user_t){
-        .name = cake__slice(change->name, user->name.len), .created = user->created, .revocations = user->revocations};
+    change->user = (cake__acl_user_t){.name = cake__slice(change->name, user->name.len),
+                                      .created = user->created,
+                                      .revocations = user->revocations,
+                                      .inherits_permissions = user->inherits_permissions};
     change->author = *author;
     change->author.user = &change->user;
 }

@@ -18,7 +18,7 @@ typedef struct cake__acl_change cake__acl_change_t;
 
 /* A node may have admitted a command by outdated users, so a change checks its author again, against the newest set. */
 typedef struct cake__acl_author {
-    const cake__acl_user_t *user; /* NULL means that the author is not a replicated user. */
+    const cake__acl_user_t *user; /* NULL means that the author is neither replicated nor composed (file.h). */
     cake__acl_login_t login;
     const cake__command_t *command, *subcommand;
 } cake__acl_author_t;

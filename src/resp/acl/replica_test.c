@@ -1,6 +1,7 @@
 /* Tests replicated users through the Redis ports of three simulated nodes. Database 0 is consistent, and node 1 leads
  * it. Database 1 is in mode data. */
 #include "resp/modes/consistent/site_test.h"
+#include "resp/server/for_server.h"
 #include "resp/server/scene_test.h"
 
 #define NOAUTH    "-NOAUTH Authentication required.\r\n"
@@ -76,6 +77,13 @@ static void lose_node(void **state, int id)
     lose_disk(&test->voting, id);
     disk_lose(&test->nodes[id].wal);
     disk_lose(&test->nodes[id].snapshots);
+}
+
+/* Gives the node the users of a redis.conf that also has `rename-command FLUSHALL ""`. */
+static void configure(void **state, int id, const char *text)
+{
+    assert_int_equal(cake__redis_set_acl(site_of(state)->redis[id], &(cake__redis_acl_t){text, "-flushall"}), 0);
+    pass(state, 10);
 }
 
 /* Returns the reply to a command whose reply has one line. The text is valid until the client's next command. */
@@ -271,6 +279,30 @@ static void the_users_file_takes_precedence(void **state)
     assert_answer(log_in(state, 3, "AUTH bob secret"), "GET k", NIL);
 }
 
+static void a_renamed_command_only_reduces_the_rights_of_the_default_user(void **state)
+{
+    assert_answer(connect_to(state, 1), "ACL SETUSER default resetkeys ~a -del (~b +get +flushall)", OK);
+    configure(state, 2, "");
+    configure(state, 3, "user default on nopass ~* &* +@all");
+    for (int id = 2; id <= 3; id++) {
+        client_t *client = connect_to(state, id);
+        assert_answer(client, "SET a 1\r\nGET b", OK NIL);
+        assert_contains(client, "DEL a", "no permissions to run the 'del' command");
+        assert_contains(client, "FLUSHALL", "no permissions to run the 'flushall' command");
+        assert_contains(client, "SET b 1", "no permissions to access the 'b' key");
+        assert_contains(client, "EVAL \"return redis.call('set','b',1)\" 0", "no permissions to access the 'b' key");
+        assert_answer(client, "ACL SETUSER default +del +flushall\r\nDEL a\r\nACL SETUSER default -del",
+                      OK ":1\r\n" OK);
+        assert_contains(client, "EVAL \"return redis.call('flushall')\" 0", "to run the 'flushall' command");
+    }
+    configure(state, 3, "user default on nopass ~c +@all");
+    client_t *defined = connect_to(state, 3);
+    assert_answer(defined, "DEL c", ":0\r\n");
+    assert_contains(defined, "ACL SETUSER default allkeys", "is defined in the aclfile");
+    assert_answer(connect_to(state, 1), "ACL SETUSER boss on nopass +acl\r\nACL SETUSER default -acl", OK OK);
+    assert_answer(defined, "ACL SETUSER u", OK);
+}
+
 /* ---- Faults ------------------------------------------------------------------------------------------------------ */
 
 static void a_new_leader_enforces_the_same_rules(void **state)
@@ -323,13 +355,15 @@ static void an_empty_node_gets_the_users_without_a_majority(void **state)
     assert_answer(connect_to(state, 3), "SELECT 1\r\nAUTH secret", NOAUTH OK);
 }
 
-static void an_empty_node_drops_the_commands_that_it_admitted_without_a_password(void **state)
+static void check_early_commands(void **state, bool is_configured)
 {
     client_t *admin = connect_to(state, 1);
     assert_answer(admin, "CONFIG SET requirepass secret\r\nSET k old", OK OK);
     lose_node(state, 3);
     cluster_cut_off(cluster_of(state), 3, true);
     start_node(state, 3);
+    if (is_configured)
+        configure(state, 3, "");
     client_t *writer = connect_to(state, 3), *author = connect_to(state, 3);
     say(writer, "SET k new\r\n");
     say(author, "ACL SETUSER early on\r\n");
@@ -338,6 +372,50 @@ static void an_empty_node_drops_the_commands_that_it_admitted_without_a_password
     cluster_cut_off(cluster_of(state), 3, false);
     pass(state, 20000);
     assert_answer(admin, "GET k\r\nACL GETUSER early", "$3\r\nold\r\n" NIL);
+}
+
+static void an_empty_node_drops_the_commands_that_it_admitted_without_a_password(void **state)
+{
+    check_early_commands(state, false);
+}
+
+static void an_empty_node_with_a_renamed_command_drops_those_commands_too(void **state)
+{
+    check_early_commands(state, true);
+}
+
+/* Node 3 misses the revocation, and then receives a change from its default user. */
+static void check_revoked_default(void **state, const char *text, const char *revocation)
+{
+    client_t *admin = connect_to(state, 1);
+    assert_answer(admin, "ACL SETUSER default >old\r\nACL SETUSER boss on >secret +acl\r\nAUTH boss secret", OK OK OK);
+    configure(state, 3, text);
+    client_t *revoked = log_in(state, 3, "AUTH old");
+    assert_answer(revoked, "ACL SETUSER v on", OK);
+    cluster_cut_off(cluster_of(state), 3, true);
+    assert_answer(admin, revocation, OK);
+    say(revoked, "ACL SETUSER w on\r\n");
+    pass(state, 300);
+    cluster_cut_off(cluster_of(state), 3, false);
+    pass(state, 20000);
+    assert_answer(admin, "ACL GETUSER w", NIL);
+    assert_heard(revoked, "-NOPERM the cluster has revoked the login or the rights of this connection; no user has "
+                          "changed\r\n");
+}
+
+static void a_composed_default_user_makes_no_change_with_a_revoked_password(void **state)
+{
+    check_revoked_default(state, "", "ACL SETUSER default resetpass >new");
+}
+
+static void a_composed_default_user_makes_no_change_with_a_revoked_right(void **state)
+{
+    check_revoked_default(state, "", "ACL SETUSER default -acl|setuser");
+}
+
+static void a_composed_default_user_with_its_own_rights_makes_no_change_when_disabled(void **state)
+{
+    check_revoked_default(state, "user default on nopass +acl", "ACL SETUSER default off");
 }
 
 static void a_node_that_has_missed_a_revocation_makes_no_change_for_that_user(void **state)
@@ -482,11 +560,16 @@ int main(void)
         TEST(a_connection_closes_when_it_loses_a_subscription),
         TEST(a_blocked_client_that_loses_its_key_leaves_the_element_to_others),
         TEST(the_users_file_takes_precedence),
+        TEST(a_renamed_command_only_reduces_the_rights_of_the_default_user),
         TEST(a_new_leader_enforces_the_same_rules),
         TEST(a_restart_without_a_majority_keeps_the_users),
         TEST(a_partitioned_node_catches_up_and_ends_late_logins),
         TEST(an_empty_node_gets_the_users_without_a_majority),
         TEST(an_empty_node_drops_the_commands_that_it_admitted_without_a_password),
+        TEST(an_empty_node_with_a_renamed_command_drops_those_commands_too),
+        TEST(a_composed_default_user_makes_no_change_with_a_revoked_password),
+        TEST(a_composed_default_user_makes_no_change_with_a_revoked_right),
+        TEST(a_composed_default_user_with_its_own_rights_makes_no_change_when_disabled),
         TEST(a_node_that_has_missed_a_revocation_makes_no_change_for_that_user),
         TEST(an_empty_node_stays_closed_until_it_has_the_users),
         TEST(a_rescue_brings_no_password_back),

@@ -30,12 +30,17 @@ void cake__acl_put_header(cake__buf_t *out, uint64_t revision)
     cake__put_u64(out, revision);
 }
 
-void cake__acl_put_user(cake__buf_t *out, const cake__acl_user_t *user)
+void cake__acl_put_ticket(cake__buf_t *out, cake_slice_t name, cake_slice_t permissions)
 {
     cake__put_u8(out, 0);
-    cake__put_string(out, user->name);
+    cake__put_string(out, name);
     cake__put_u8(out, 0);
-    cake__put_string(out, user->permissions);
+    cake__put_string(out, permissions);
+}
+
+void cake__acl_put_user(cake__buf_t *out, const cake__acl_user_t *user)
+{
+    cake__acl_put_ticket(out, user->name, user->permissions);
     cake__put_u8(out, (uint8_t)((user->is_on ? FLAG_ON : 0) | (user->needs_no_password ? FLAG_NO_PASSWORD : 0)));
     cake__put_u64(out, user->created);
     cake__put_varint(out, user->revocations);
@@ -110,7 +115,7 @@ static int read_set(cake_slice_t bytes, cake__acl_set_t *set, cake__acl_user_t *
         return CAKE_EVERSION;
     set->revision = cake__get_u64(&reader);
     for (set->count = 0; cake__reader_left(&reader) > 0; set->count++) {
-        cake__acl_user_t user;
+        cake__acl_user_t user = {0};
         if (!get_user(&reader, &user) || cake__slice_compare(previous, user.name) >= 0)
             return CAKE_EPARSE;
         previous = user.name;
@@ -178,6 +183,11 @@ bool cake__acl_accepts(const cake__acl_user_t *user, const uint8_t digest[CAKE__
     for (size_t at = 0; at < user->passwords.len; at += CAKE__ACL_DIGEST_LEN)
         matches |= CRYPTO_memcmp((const uint8_t *)user->passwords.data + at, digest, CAKE__ACL_DIGEST_LEN) == 0;
     return matches && user->is_on;
+}
+
+const cake__acl_user_t *cake__acl_renew_configured(const cake__acl_user_t *user, const cake__acl_login_t *login)
+{
+    return user != NULL && cake__acl_accepts(user, login->digest) ? user : NULL;
 }
 
 /* As in Redis, a login outlives its password. But a node that has missed a revocation may have accepted the password

@@ -26,6 +26,7 @@
 #define CAKE__ACL_PASSWORDS_MAX   8u
 #define CAKE__ACL_PERMISSIONS_MAX (8u << 10)   /* The limit applies to the encoded permissions of one user. */
 #define CAKE__ACL_SET_MAX         (512u << 10) /* The limit applies to the encoded set. */
+#define CAKE__ACL_TICKET_MAX      (CAKE__ACL_NAME_MAX + CAKE__ACL_PERMISSIONS_MAX + 8u)
 #define CAKE__ACL_DIGEST_LEN      32u
 #define CAKE__ACL_DEFAULT         "default"
 
@@ -47,6 +48,9 @@ typedef struct cake__acl_user {
     uint64_t revoked_ms;    /* The latest of those changes had this Unix time. */
     cake_slice_t passwords; /* The bytes are the SHA-256 digests of the passwords. */
     cake_slice_t permissions;
+    /* This configured default user (file.h) has no limits besides the denials, so the replicated permissions apply if
+     * the user is composed. The encoding omits this member. */
+    bool inherits_permissions;
 } cake__acl_user_t;
 
 /* NULL stands for the empty set of revision 0. Only the event loop thread retains and releases a set. */
@@ -88,6 +92,7 @@ static inline size_t cake__acl_count(const cake__acl_set_t *set)
 }
 
 void cake__acl_put_header(cake__buf_t *out, uint64_t revision);
+void cake__acl_put_ticket(cake__buf_t *out, cake_slice_t name, cake_slice_t permissions);
 void cake__acl_put_user(cake__buf_t *out, const cake__acl_user_t *user);
 /* Fills in the name and the permissions. Returns false unless the bytes are a ticket. */
 bool cake__acl_read_ticket(cake_slice_t ticket, cake__acl_user_t *out);
@@ -114,6 +119,9 @@ static inline bool cake__acl_is_ignored(const cake__acl_user_t *user, bool has_f
 int cake__acl_digest(cake_slice_t password, uint8_t out[CAKE__ACL_DIGEST_LEN]);
 /* Returns whether the user is enabled, and accepts the password that has this digest. */
 bool cake__acl_accepts(const cake__acl_user_t *user, const uint8_t digest[CAKE__ACL_DIGEST_LEN]);
+/* As with the users file, the login of a configured user ends together with its password. The function returns the new
+ * version of the user, or NULL if that version is NULL or refuses the login. */
+const cake__acl_user_t *cake__acl_renew_configured(const cake__acl_user_t *user, const cake__acl_login_t *login);
 /* Looks up a logged-in user of an older set. Returns NULL if the connection has to close. */
 const cake__acl_user_t *cake__acl_renew(const cake__acl_set_t *set, const cake__acl_user_t *user,
                                         const cake__acl_login_t *login);

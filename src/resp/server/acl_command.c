@@ -27,13 +27,14 @@ static void on_changed(void *client)
     cake__client_resume(client);
 }
 
-/* A composed default user (auth.c) has the credentials of the replicated user, so only those can change. */
-static bool changes_only_credentials(const cake__resp_server_t *server, const cake__acl_edit_t *edit)
+/* A change of the default user may cover only the parts that a composed user (acl/file.h) has from the cluster. */
+static bool changes_replicated_parts(const cake__resp_server_t *server, const cake__acl_edit_t *edit)
 {
     static const char *const flags[] = {"on", "off", "nopass", "resetpass", NULL};
+    const cake__acl_user_t *composed = &server->composed_default.user;
     bool is_allowed = edit->verb == CAKE__ACL_SET_USER && cake__acl_is_default(edit->words[0]) &&
-                      server->configured_default == &server->composed_default;
-    for (size_t i = 1; i < edit->count && is_allowed; i++)
+                      server->configured_default == composed;
+    for (size_t i = 1; i < edit->count && is_allowed && !composed->inherits_permissions; i++)
         is_allowed = cake__arg_index(edit->words[i], flags) >= 0 || cake__acl_is_password_rule(edit->words[i]);
     return is_allowed;
 }
@@ -57,7 +58,7 @@ static void start_change(cake__resp_call_t *call, cake__acl_edit_t edit)
                 CAKE__QUOTED(edit.words[i]));
             return;
         }
-        if (cake__find_configured_user(context, edit.words[i]) != NULL && !changes_only_credentials(server, &edit)) {
+        if (cake__find_configured_user(context, edit.words[i]) != NULL && !changes_replicated_parts(server, &edit)) {
             cake__reply_error(&call->reply,
                               "ERR user '%.*s' is defined in the aclfile or in redis.conf: edit the aclfile and send "
                               "SIGHUP to the server, or edit redis.conf and restart the node",
@@ -66,14 +67,14 @@ static void start_change(cake__resp_call_t *call, cake__acl_edit_t edit)
         }
     }
     const cake__acl_user_t *user = session->access.user;
-    const bool is_configured = user != NULL && user->created == CAKE__ACL_CONFIGURED;
+    const bool is_local =
+        user != NULL && user->created == CAKE__ACL_CONFIGURED && user != &server->composed_default.user;
     edit.commands = &context->runtime.table;
     edit.has_file = context->users != NULL;
-    edit.has_file_admin = (is_configured && user != &server->composed_default) || has_administrator(context->users);
+    edit.has_file_admin = is_local || has_administrator(context->users);
     const cake__command_t *command = cake__command_find(edit.commands, call->argv[0]);
-    const cake__acl_author_t author = {user == &cake__acl_superuser || is_configured ? NULL : user,
-                                       session->access.login, command,
-                                       cake__command_resolve(command, call->argv, call->argc)};
+    const cake__acl_author_t author = {user == &cake__acl_superuser || is_local ? NULL : user, session->access.login,
+                                       command, cake__command_resolve(command, call->argv, call->argc)};
     cake__acl_change_drop(session->access.change);
     session->access.changing_command = session->state.commands + 1;
     session->access.change =
@@ -184,8 +185,8 @@ static size_t describe_users(const cake__resp_call_t *call, describe_fn *describ
             describe_file_user(call, user, describe);
     }
     count += describe_acl_user(call, &cake__acl_initial_default, describe);
-    if (server->configured_default == &server->composed_default)
-        count += describe_acl_user(call, &server->composed_default, describe);
+    if (server->configured_default == &server->composed_default.user)
+        count += describe_acl_user(call, server->configured_default, describe);
     for (size_t i = 0; i < CAKE_COUNT_OF(sets); i++) {
         for (size_t k = 0; k < cake__acl_count(sets[i]); k++)
             count += describe_acl_user(call, &sets[i]->users[k], describe);

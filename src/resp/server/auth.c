@@ -3,7 +3,6 @@
 
 #include <stdio.h>
 
-#include "resp/acl/file.h"
 #include "resp/session/rights.h"
 
 static bool is_open(const cake__acl_user_t *user)
@@ -16,22 +15,19 @@ static bool is_ignored(const cake__resp_context_t *context, const cake__acl_user
     return cake__acl_is_ignored(user, context->users != NULL);
 }
 
-/* A configured default user without a password must not open a port that the cluster has protected. That user keeps its
- * permissions, but gets the credentials of the replicated user. With all rights, it is just the replicated user. */
+/* A configured default user without a password is composed (acl/file.h). With all rights, it is just the replicated
+ * user. */
 static void compose_default_user(cake__resp_server_t *server)
 {
     const cake__context_access_t *access = &server->context.access;
     const cake_slice_t name = cake__slice_str(CAKE__ACL_DEFAULT);
     const cake__acl_user_t *configured = cake__acl_find(server->configured_users, name);
     const cake__acl_user_t *replicated = cake__acl_find(access->set, name);
-    cake__acl_user_t *composed = &server->composed_default;
+    const cake__acl_user_t *composed = &server->composed_default.user;
     server->configured_default = is_open(configured) ? NULL : configured;
     if (!is_open(configured) || configured->is_unrestricted)
         return;
-    *composed = *configured;
-    composed->is_on = replicated->is_on;
-    composed->needs_no_password = replicated->needs_no_password;
-    composed->passwords = replicated->passwords;
+    cake__acl_compose(configured, replicated, &server->composed_default);
     server->configured_default = access->is_loading || is_ignored(&server->context, composed) ? NULL : composed;
 }
 
@@ -146,21 +142,16 @@ static void log_denial(const cake__resp_call_t *call, cake__acl_denial_t denial)
 
 /* ---- New users --------------------------------------------------------------------------------------------------- */
 
-/* As with the users file, the login of a configured user ends together with its password. */
-static const cake__acl_user_t *renew_configured_user(const cake__session_t *session)
-{
-    const cake__acl_user_t *user = cake__find_configured_user(session->context, session->access.user->name);
-    return user != NULL && cake__acl_accepts(user, session->access.login.digest) ? user : NULL;
-}
-
 /* Returns false if the connection has to close. */
 static bool renew_acl_user(cake__session_t *session)
 {
     const cake__resp_context_t *context = session->context;
     const cake__acl_user_t *old = session->access.user;
-    const cake__acl_user_t *user = old->created == CAKE__ACL_CONFIGURED
-                                       ? renew_configured_user(session)
-                                       : cake__acl_renew(context->access.set, old, &session->access.login);
+    const cake__acl_login_t *login = &session->access.login;
+    const cake__acl_user_t *user =
+        old->created == CAKE__ACL_CONFIGURED
+            ? cake__acl_renew_configured(cake__find_configured_user(context, old->name), login)
+            : cake__acl_renew(context->access.set, old, login);
     const bool is_hidden = user != NULL && user != cake__find_acl_user(context, user->name);
     session->access.user = is_hidden ? NULL : user;
     if (session->access.user != NULL)

@@ -24,6 +24,7 @@
 #define CAKE_RESP_SERVER_SERVER_H
 
 #include "cluster/for_server.h"
+#include "resp/acl/file.h"
 #include "resp/modes/strong/strong.h"
 #include "resp/server/client.h"
 #include "resp/server/cluster/cluster.h"
@@ -57,9 +58,9 @@ typedef struct cake__resp_server {
     cake_users_t *next_users; /* Unless the pointer is NULL, these users apply from the next step on. */
     /* The first set has the users of an ACL file (acl/file.h), and the second replaces it between two steps. */
     cake__acl_set_t *configured_users, *next_configured_users;
-    /* The configured default user is NULL, is in the set, or is the next member (auth.c). */
+    /* The configured default user is NULL, is in the set, or is in the next member (auth.c). */
     const cake__acl_user_t *configured_default;
-    cake__acl_user_t composed_default;
+    cake__acl_composed_t composed_default;
     void (*shut_down)(void);      /* The function may be NULL. */
     cake__buf_t cluster_settings; /* These are the pairs of cake__redis_set_cluster_settings. */
     const char *local_change;     /* CONFIG SET has changed this setting on this node alone, unless it is NULL. */

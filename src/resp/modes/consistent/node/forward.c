@@ -168,11 +168,12 @@ static bool is_blocked(const forward_t *forward)
     return forward->blocked_ns != CAKE_NEVER && forward->blocked_ns <= cake__now_ns(forward->consistent->store->env);
 }
 
+/* Without a set, the user of a new connection is the initial default user, or is composed with it (acl/file.h). */
 static bool is_unverified(const cake__session_t *session)
 {
     const cake__context_access_t *access = &session->context->access;
-    return session->access.user == &cake__acl_initial_default && access->set == NULL && access->replica != NULL &&
-           !cake__acl_replica_was_empty(access->replica);
+    return access->open_user != NULL && session->access.user == access->open_user && access->set == NULL &&
+           access->replica != NULL && !cake__acl_replica_was_empty(access->replica);
 }
 
 /* An empty node admits every client until it meets the cluster, and the leader trusts that decision. */
