@@ -119,7 +119,8 @@ def test_a_database_is_twice_as_large_as_the_memory_of_a_node(cluster):
         assert event in read_log(cluster.nodes[-1]), event
     assert read(first) == expected
     assert sorted(shard["replicas"] for shard in list_shards(first)) == [[1], [3], [4]]
-    assert Client(first)("XCLAIM", "stream", "group", "reader", 0, "1-0", "RESTORING") == [b"1-0"]
+    assert "Unrecognized" in str(Client(first)("XCLAIM", "stream", "group", "reader", 0, "1-0", "RESTORING"))
+    assert Client(first)("XPENDING", "stream", "group")[:3] == [2, b"1-1", b"2-1"]  # The stream has lost entry 1-1.
     assert Client(first)("SET", KEYS[0], "newer") == b"OK"
     result = first.run("restore", "--shards", backup)
     assert "skipped 1" in succeed(result) and "may have the data of another backup" in result.err, result.err

@@ -90,7 +90,8 @@ typedef struct cake__caller {
     cake__buf_t resume;            /* A blocked command keeps bytes here for its next attempt. */
     /* Earlier clients wait for the keys, so a blocking command blocks even if there are elements. */
     bool is_overtaking;
-    bool has_one_db;                   /* The client uses the Cluster port, and must not reach any database but 0. */
+    bool has_one_db;   /* The client uses the Cluster port, and must not reach any database but 0. */
+    bool is_restoring; /* The caller has presented a fence, for which a client needs CLIENT RESTORING. */
     const cake__command_t *subcommand; /* The latest command has named this subcommand. The owner resets it to NULL. */
 } cake__caller_t;
 
@@ -102,6 +103,12 @@ bool cake__block(cake__resp_call_t *call, uint64_t until_ms);
 static inline unsigned cake__call_flags(const cake__resp_call_t *call)
 {
     return cake__command_flags(call->command, call->argv, call->argc);
+}
+
+/* Returns whether a write command may add data with these arguments. */
+static inline bool cake__call_may_grow(const cake__resp_call_t *call)
+{
+    return (call->command->flags & CMD_WRITE) != 0 && cake__flags_allow_growth(cake__call_flags(call));
 }
 
 static inline size_t cake__next_key(const cake__resp_call_t *call, size_t after)

@@ -269,9 +269,14 @@ static inline bool cake__may_write(const cake__command_t *command)
     return (command->flags & (CMD_WRITE | CMD_MAY_WRITE)) != 0;
 }
 
+static inline bool cake__flags_allow_growth(unsigned flags)
+{
+    return (flags & (CMD_WRITE | CMD_ALLOW_OOM)) == CMD_WRITE;
+}
+
 static inline bool cake__may_grow(const cake__command_t *command)
 {
-    return (command->flags & (CMD_WRITE | CMD_ALLOW_OOM)) == CMD_WRITE;
+    return cake__flags_allow_growth(command->flags);
 }
 
 /* Returns whether running the command changes nothing beyond its own connection, whatever its arguments are. Scripts

@@ -1012,7 +1012,7 @@ static bool parse_claim_option(cake__resp_call_t *call, size_t *at, stream_claim
     const uint64_t now_ms = cake__stream_now_ms(call);
     const bool has_value = *at + 1 < call->argc, is_idle = cake__arg_is(option, "idle");
     int64_t ms;
-    if (cake__arg_is(option, "restoring")) {
+    if (call->caller->is_restoring && cake__arg_is(option, "restoring")) {
         claim->is_forced = claim->wants_only_ids = claim->keeps_deleted = true;
     } else if (cake__arg_is(option, "force")) {
         claim->is_forced = true;
@@ -1034,6 +1034,16 @@ static bool parse_claim_option(cake__resp_call_t *call, size_t *at, stream_claim
         return false;
     }
     return true;
+}
+
+/* The entries of the stream limit what XCLAIM can make pending, unless it has the option RESTORING. */
+static unsigned refine_xclaim(const cake__command_t *command, const cake_slice_t *argv, size_t argc)
+{
+    for (size_t at = 5; at < argc; at++) {
+        if (cake__arg_is(argv[at], "restoring"))
+            return command->flags & ~(unsigned)CMD_ALLOW_OOM;
+    }
+    return command->flags;
 }
 
 static void run_xclaim(cake__resp_call_t *call)
@@ -1372,7 +1382,7 @@ const cake__command_t cake__stream_commands[] = {
     {"xclaim", run_xclaim, -6, CMD_WRITE | CMD_ALLOW_OOM | CMD_FAST | CMD_DATASET, GROUP_STREAM,
      {KEY(1, KEY_RW | KEY_UPDATE)},
      "key group consumer min-idle-ms id... [IDLE milliseconds] [TIME unix-milliseconds] [RETRYCOUNT count] "
-     "[FORCE] [JUSTID] [LASTID id]", "Gives pending entries to a consumer."},
+     "[FORCE] [JUSTID] [LASTID id]", "Gives pending entries to a consumer.", .refine_flags = refine_xclaim},
     {"xdel", run_xdel, -3, CMD_WRITE | CMD_ALLOW_OOM | CMD_FAST | CMD_DATASET, GROUP_STREAM,
      {KEY(1, KEY_RW | KEY_DELETE)}, "key id...", "Deletes entries."},
     {"xgroup", cake__run_subcommand, -2, CMD_WRITE | CMD_DATASET, GROUP_STREAM, {KEY(2, 0)},

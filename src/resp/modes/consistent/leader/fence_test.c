@@ -1,5 +1,7 @@
 /* Tests of the fences of datacake/redis.h on three simulated nodes. */
 #include "cluster/health/health_test.h"
+#include "resp/clients_test.h"
+#include "resp/modes/consistent/leader/for_server.h"
 #include "resp/modes/consistent/site_test.h"
 
 #include <datacake/consistent.h>
@@ -66,12 +68,46 @@ static void a_fence_is_a_finding_but_leaves_the_nodes_ready(void **state)
     test_close(&site.test);
 }
 
+static void only_a_restore_makes_a_missing_entry_pending(void **state)
+{
+    site_t site = {0};
+    open_led_site(&site);
+    assert_reply(&site, 1, "XGROUP CREATE s g 0 MKSTREAM\r\n", "+OK\r\n");
+    assert_int_equal(swap_fence(&site, 1, 0, CAKE__LOAD_MARKS), CAKE__LOAD_MARKS);
+    assert_int_equal(present_fence(&site, CAKE__LOAD_MARKS, "XCLAIM s g c 0 1-1 RESTORING\r\n"), '*');
+    assert_int_equal(swap_fence(&site, 1, CAKE__LOAD_MARKS, 0), 0);
+    assert_reply(&site, 2, "XCLAIM s g c 0 2-2 RESTORING\r\n", "-ERR Unrecognized XCLAIM option 'RESTORING'\r\n");
+    assert_reply(&site, 2, "XACK s g 1-1 2-2\r\n", ":1\r\n");
+    test_close(&site.test);
+}
+
+static void a_restore_adds_no_pending_entry_above_maxmemory(void **state)
+{
+    site_t site = {0};
+    client_t admin;
+    open_led_site(&site);
+    client_open(&admin, &site.test.voting.cluster, 2);
+    assert_answer(&admin, "XGROUP CREATE s g 0 MKSTREAM\r\nCONFIG SET maxmemory 1", "+OK\r\n+OK\r\n");
+    assert_int_equal(swap_fence(&site, 1, 0, CAKE__LOAD_MARKS), CAKE__LOAD_MARKS);
+    char command[64];
+    (void)snprintf(command, sizeof command, "CLIENT RESTORING %llu", (unsigned long long)CAKE__LOAD_MARKS);
+    assert_answer(&admin, command, "+OK\r\n");
+    assert_answer(&admin, "XCLAIM s g c 0 1-1 RESTORING", "-" CAKE__OVER_MAXMEMORY "\r\n");
+    assert_answer(&admin, "MULTI\r\nXCLAIM s g c 0 1-1 RESTORING\r\nEXEC",
+                  "+OK\r\n+QUEUED\r\n-EXECABORT Transaction discarded because of: " CAKE__OVER_MAXMEMORY "\r\n");
+    assert_answer(&admin, "XCLAIM s g restoring 0 1-1 FORCE", "*0\r\n");
+    client_close(&admin);
+    test_close(&site.test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_fence_keeps_clients_away_across_a_failover),
         cmocka_unit_test(a_delayed_command_of_an_earlier_conversion_is_rejected),
         cmocka_unit_test(a_fence_is_a_finding_but_leaves_the_nodes_ready),
+        cmocka_unit_test(only_a_restore_makes_a_missing_entry_pending),
+        cmocka_unit_test(a_restore_adds_no_pending_entry_above_maxmemory),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

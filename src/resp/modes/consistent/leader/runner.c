@@ -143,7 +143,7 @@ static void check_watches(cake__runner_t *runner, cake_slice_t watches)
 
 static bool needs_no_memory(const cake__resp_call_t *call)
 {
-    return call->command == NULL || !cake__may_grow(call->command);
+    return call->command == NULL || !cake__call_may_grow(call);
 }
 
 static void run_transaction(cake__runner_t *runner, const cake__item_t *item, cake__resp_call_t *call)
@@ -405,6 +405,7 @@ static bool run_for_client(cake__runner_t *runner, const cake__item_t *item)
     }
     session->tracking.is_on = item->is_tracked;
     session->conversion = (item->author & CAKE__CONVERSION_BIT) != 0 ? item->author : 0;
+    session->caller.is_restoring = session->conversion != 0;
     runner->is_monitored = item->is_monitored;
     session->caller.has_one_db = item->has_one_db;
     session->state.blocked_until_ms = waits_until_ms[item->attempt];
@@ -644,11 +645,11 @@ static bool admit_to_dataset(cake__resp_call_t *call)
 {
     cake__direct_t *direct = call->txn->direct;
     cake__direct_begin_command(direct);
-    if (direct->full_disk != NULL && cake__may_grow(call->command)) {
+    if (direct->full_disk != NULL && cake__call_may_grow(call)) {
         cake__direct_reject_growth(call->txn, direct->full_disk);
         return cake__reject(call, "MISCONF the disk is full");
     }
-    if (direct->is_full && cake__may_grow(call->command))
+    if (direct->is_full && cake__call_may_grow(call))
         return cake__reject(call, CAKE__OVER_MAXMEMORY);
     direct->is_full &= !cake__has_flag(call, CMD_WRITE);
     direct->db = cake__session_of(call)->state.db;
