@@ -1,6 +1,7 @@
 """Tests that the users, addresses, log file and service of a Redis deployment work with `datacake redis`."""
 import os
 import pathlib
+import re
 import signal
 import socket
 import sys
@@ -58,13 +59,24 @@ def test_the_users_of_an_acl_file_apply_and_are_reloaded(cluster: Cluster) -> No
         node.stop()
 
 
+def list_generated_secrets(cluster, conf, *words):
+    """Returns the flags that would get a generated secret, and fails if the node refuses the configuration."""
+    result = check(cluster, *words, conf=conf)
+    assert result.status == 0 and b"is valid" in result.out, result.err
+    return re.findall(r"requires the secret in \S+ \(--(\S+)\)", result.err)
+
+
 def test_users_and_private_sockets_protect_the_other_ports(cluster: Cluster) -> None:
     users = "user default on >secret ~* &* +@all"
-    assert "requires the secret" not in check(cluster, conf=f"{users}\nrequirepass secret\nrename-command KEYS ''").err
+    shared = f"{users}\nrequirepass secret\nrename-command KEYS ''"
+    assert list_generated_secrets(cluster, shared) == []
+    assert "the cluster key comes from requirepass" in check(cluster, conf=shared).err
     for conf in (users, "port 0\nunixsocket r.sock", "user default on nopass ~a +get", f"{users}\nrequirepass other",
                  f"{users} -set\nrequirepass secret", "user default off\nrequirepass secret"):
-        assert "the HTTP port requires the secret" in check(cluster, conf=conf).err
-        assert "requires the secret" not in check(cluster, "--http", "1", "--listen", "2", conf=conf).err
+        assert list_generated_secrets(cluster, conf) == ["cluster-key", "http-token"]
+        assert list_generated_secrets(cluster, conf, "--http", "1") == ["cluster-key"]
+        assert list_generated_secrets(cluster, conf, "--listen", "2") == ["http-token"]
+        assert list_generated_secrets(cluster, conf, "--http", "1", "--listen", "2") == []
         refused(check(cluster, "--join", "1", conf=conf), 2, "needs the key of its cluster")
     assert [path.name for path in cluster.dir.iterdir()] == ["redis.conf"]
     with Redis(cluster, "a") as first, Redis(cluster, "b") as second:
