@@ -33,8 +33,9 @@ typedef struct cake__settings_copy {
 /* The body is valid only during the call. The result of this function becomes the result of its caller. */
 typedef int (*cake__settings_copy_fn)(cake__settings_copy_t copy, void *arg);
 
-/* Requests the settings of the node at the end of a channel, for a node that has not started yet. */
-int cake__cluster_settings_fetch(cake_channel_t *channel, cake__settings_copy_fn fn, void *arg);
+/* Requests the settings of the node at the end of a channel, for a node that has not started yet. Unless `uuid` is
+ * NULL, the call fails if that node belongs to a cluster with another UUID. No other call may use the channel. */
+int cake__cluster_settings_fetch(cake_channel_t *channel, const char *uuid, cake__settings_copy_fn fn, void *arg);
 
 /* Reads the settings from the backend of a voter's registers, which no node has opened. Returns the result of fn,
  * CAKE_ENOTFOUND, CAKE_EUNAVAILABLE if the node was no voter, or an error of the backend. */

@@ -5,6 +5,7 @@
 #include "group/group.h"
 #include "register/archive.h"
 #include "register/voters.h"
+#include "rpc/rpc.h"
 #include "store/store.h"
 #include "store/value_limit.h"
 
@@ -130,11 +131,15 @@ static const cake__config_kind_t settings_kind = {
 
 /* ---- Reading ----------------------------------------------------------------------------------------------------- */
 
-int cake__cluster_settings_fetch(cake_channel_t *channel, cake__settings_copy_fn fn, void *arg)
+int cake__cluster_settings_fetch(cake_channel_t *channel, const char *uuid, cake__settings_copy_fn fn, void *arg)
 {
     cake__buf_t bytes = {.alloc = cake__alloc_or_default(NULL)};
     cake__settings_copy_t copy;
+    cake__rpc_fence_t fence = {0};
+    cake__rpc_fence_set(&fence, uuid);
+    cake__channel_set_fence(channel, &fence);
     int err = cake__config_fetch(&settings_kind, channel, &bytes);
+    cake__channel_set_fence(channel, NULL);
     if (err == 0)
         err = decode_copy(cake__buf_slice(&bytes), &copy);
     if (err == 0)

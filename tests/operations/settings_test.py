@@ -4,6 +4,7 @@ import contextlib
 import json
 import pathlib
 import re
+import shutil
 import sys
 import threading
 
@@ -345,6 +346,41 @@ def test_nodes_start_with_the_stored_settings(cluster: Cluster) -> None:
     (second.dir / "data/settings").unlink()
     second.start(wait=False)
     wait_for("a copy", lambda: second.run("config", "get", "redis-strong").out == b"lock: job:\n")
+
+
+def test_a_node_with_data_but_without_settings_asks_its_seeds(cluster: Cluster) -> None:
+    first, second, _ = nodes = cluster.of(3, *REDIS, "--redis-db", "1=data", "--drain-s", "0")
+    wait_for_all(nodes, safe_to_stop=True)
+    change(first, "set", "db.1", "consistent")
+    data, backup = second.dir / "data", cluster.dir / "backup"
+
+    def set_key(node):
+        client = Client(node)
+        return client("SELECT", 1) == client("SET", "key", 1) == b"OK"
+
+    def restore():
+        assert run_program(cluster.program, "backup", "--data-dir", data, backup).status == 0
+        shutil.rmtree(data)
+        assert run_program(cluster.program, "restore", "--data-dir", data, backup).status == 0
+
+    for lose_settings in (data / "settings").unlink, restore:
+        wait_for("database 1", lambda: all(map(set_key, nodes)))
+        wait_for_all(nodes, safe_to_stop=True)
+        second.stop()
+        lose_settings()
+        second.start()  # The node would refuse its flags, which give a consistent database another mode.
+    wait_for("database 1", lambda: set_key(second))
+
+
+def test_a_node_with_data_ignores_the_settings_of_another_cluster(cluster: Cluster) -> None:
+    node = cluster.add("--drain-s", "0")
+    wait_for("a voter", lambda: node.ask("PUT", "/registers/names/key", "1").status == 200)
+    node.stop()
+    stranger = cluster.add("--drain-s", "0")
+    wait_for("a voter", lambda: stranger.ask("PUT", "/registers/names/key", "1").status == 200)
+    change(stranger, "set", "backup-keep", "3")
+    node.start(wait=False)
+    assert wait_for("the value", lambda: node.run("config", "get", "backup-keep").out) == b"7\n"
 
 
 if __name__ == "__main__":

@@ -28,13 +28,13 @@ static bool has_passwords(const stored_settings_t *stored)
     return json_object_get(stored->values, PASSWORD_SETTING) != NULL;
 }
 
-static bool ask_seeds(server_t *server, stored_settings_t *fetched)
+static bool ask_seeds(server_t *server, const char *uuid, stored_settings_t *fetched)
 {
     if (server->front->has_cluster_key) {
         memcpy(server->security.keys[0], server->front->credential.key, CAKE_CLUSTER_KEY_LEN);
         server->security.key_count = 1;
     }
-    return settings_fetch(server->args, &server->security, fetched);
+    return settings_fetch(server->args, &server->security, uuid, fetched);
 }
 
 /* Adopts the fetched settings if they are newer, and frees them otherwise. Returns false, and adopts nothing, if they
@@ -54,10 +54,11 @@ static bool adopt_settings(server_t *server, stored_settings_t fetched)
     return is_open;
 }
 
-static int fetch_for_new_node(server_t *server)
+/* A new node has no UUID, and accepts the settings of any cluster. */
+static int fetch_first_copy(server_t *server, const char *uuid)
 {
     stored_settings_t fetched = {0};
-    if (!ask_seeds(server, &fetched) && args_has(server->args, "seed"))
+    if (!ask_seeds(server, uuid, &fetched) && args_has(server->args, "seed"))
         log_line(&server->log, CAKE_LOG_INFO,
                  "no seed has sent the settings of the cluster, so the node starts with its flags");
     if (adopt_settings(server, fetched))
@@ -66,28 +67,37 @@ static int fetch_for_new_node(server_t *server)
                 "requirepass is not the password of the cluster; give this node the current one");
 }
 
-/* A node with data asks only if it may have missed a rotation, and has since been given the new password. It could not
- * decrypt gossip then. Only passwords that include its own show that the seed belongs to its cluster. */
-static void fetch_missed_rotation(server_t *server)
+/* A node that has missed a rotation, and has since been given the new password, could not decrypt gossip. */
+static bool may_have_missed_rotation(const node_settings_t *settings)
+{
+    return settings->own != NULL &&
+           !(has_passwords(&settings->applied) && ring_find(&settings->ring, settings->own) >= 0);
+}
+
+/* A node with data asks if it may have missed a rotation, or if it has no copy, as after a restore. The node would
+ * spread the settings of a seed from another cluster, so the seed must have the node's password or its UUID. Reading
+ * the UUID opens the registers, and therefore waits until a seed has turned out to have settings. */
+static int fetch_for_node_with_data(server_t *server, const char *dir)
 {
     const node_settings_t *settings = &server->settings;
     stored_settings_t fetched = {0};
-    if (settings->own == NULL || (has_passwords(&settings->applied) && ring_find(&settings->ring, settings->own) >= 0))
-        return;
-    (void)ask_seeds(server, &fetched);
-    if (has_passwords(&fetched))
+    char uuid[CAKE_UUID_TEXT_MAX];
+    if (settings->applied.revision != 0 && !may_have_missed_rotation(settings))
+        return 0;
+    (void)ask_seeds(server, NULL, &fetched);
+    if (settings->own != NULL && has_passwords(&fetched))
         (void)adopt_settings(server, fetched);
     else
         json_decref(fetched.values);
+    const bool lacks_copy = fetched.revision != 0 && settings->applied.revision == 0;
+    return lacks_copy && settings_find_uuid(dir, uuid) ? fetch_first_copy(server, uuid) : 0;
 }
 
 static int fetch_settings(server_t *server, const char *dir)
 {
     cake__datadir_owner_t owner;
-    if (dir == NULL || is_in_memory(server) || cake__datadir_read_owner(dir, &owner) == CAKE_ENOTFOUND)
-        return fetch_for_new_node(server);
-    fetch_missed_rotation(server);
-    return 0;
+    const bool is_new = dir == NULL || is_in_memory(server) || cake__datadir_read_owner(dir, &owner) == CAKE_ENOTFOUND;
+    return is_new ? fetch_first_copy(server, NULL) : fetch_for_node_with_data(server, dir);
 }
 
 int server_load_settings(server_t *server)
@@ -123,9 +133,9 @@ int server_blame_settings(const server_t *server, int status)
     if (status == 0 || json_object_size(server->settings.applied.values) == 0)
         return status;
     return fail(server->args, status,
-                "the settings that the cluster has stored override the flags; see them with datacake config on another "
-                "node, or start with the flags alone after moving the file " CAKE__DATADIR_SETTINGS
-                " out of the data directory");
+                "the settings that the cluster has stored override the flags; see and change them with datacake config "
+                "on another node, or, while no seed is up, start with the flags alone after moving the "
+                "file " CAKE__DATADIR_SETTINGS " out of the data directory");
 }
 
 /* ---- Candidate values -------------------------------------------------------------------------------------------- */

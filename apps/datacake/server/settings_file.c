@@ -1,5 +1,6 @@
 #include "server/settings_file.h"
 
+#include "cluster/backup/for_server.h"
 #include "common/clock.h"
 #include "common/json_fields.h"
 #include "datadir/for_server.h"
@@ -38,8 +39,8 @@ int settings_file_read(const args_t *args, const char *dir, stored_settings_t *s
     if (err == 0 || err == CAKE_ENOTFOUND)
         return 0;
     return fail(args, EXIT_OTHER,
-                "cannot read %s/" CAKE__DATADIR_SETTINGS ": %s; move the file away, and the node starts with its flags "
-                "and then copies the settings from the other nodes",
+                "cannot read %s/" CAKE__DATADIR_SETTINGS ": %s; move the file away, and the node copies the settings "
+                "from the other nodes",
                 dir,
                 err == CAKE_ECORRUPT || err == CAKE_EPARSE ? "it is damaged, or from a newer version"
                                                            : cake_strerror(err));
@@ -59,16 +60,30 @@ int settings_file_write(const char *dir, const stored_settings_t *stored, const 
     return err;
 }
 
-int settings_file_restore(const char *dir)
+/* Returns CAKE_ENOTFOUND if the directory has no registers. No node may be running in the directory. */
+static int open_registers(const char *dir, cake_storage_t **registers)
 {
     char path[CAKE__DATADIR_PATH_MAX + 32];
-    stored_settings_t stored = {0};
     cake__datadir_owner_t owner;
-    cake_storage_t *registers = NULL;
     (void)snprintf(path, sizeof path, "%s/registers", dir);
-    int err = access(path, F_OK) != 0 ? CAKE_ENOTFOUND : cake__datadir_read_owner(dir, &owner);
-    if (err == 0)
-        err = cake__open_backend(owner.storage, path, 1, NULL, &registers);
+    const int err = access(path, F_OK) != 0 ? CAKE_ENOTFOUND : cake__datadir_read_owner(dir, &owner);
+    return err != 0 ? err : cake__open_backend(owner.storage, path, 1, NULL, registers);
+}
+
+bool settings_find_uuid(const char *dir, char uuid[CAKE_UUID_TEXT_MAX])
+{
+    cake_storage_t *registers = NULL;
+    const bool is_read = !cake__datadir_is_in_use(dir) && open_registers(dir, &registers) == 0 &&
+                         cake__backup_read_uuid(NULL, registers, uuid) == 0;
+    cake_storage_close(registers);
+    return is_read && uuid[0] != '\0';
+}
+
+int settings_file_restore(const char *dir)
+{
+    stored_settings_t stored = {0};
+    cake_storage_t *registers = NULL;
+    int err = open_registers(dir, &registers);
     if (err == 0)
         err = cake__cluster_settings_read_stored(registers, stored_settings_decode, &stored);
     cake_storage_close(registers);
@@ -79,7 +94,7 @@ int settings_file_restore(const char *dir)
 }
 
 /* A node accepts a call with any of its keys, so either password of a rotation gets the settings. */
-bool settings_fetch(const args_t *args, const security_t *security, stored_settings_t *stored)
+bool settings_fetch(const args_t *args, const security_t *security, const char *uuid, stored_settings_t *stored)
 {
     const char *seeds[ARGS_VALUES_MAX];
     const size_t count = args_values(args, "seed", seeds, ARGS_VALUES_MAX);
@@ -92,7 +107,7 @@ bool settings_fetch(const args_t *args, const security_t *security, stored_setti
     for (size_t i = 0; i < count && stored->revision == 0 && monotonic_ms() < deadline_ms; i++) {
         cake_channel_t *channel = NULL;
         if (cake_channel_open(seeds[i], &config, &channel) == 0)
-            has_reply |= cake__cluster_settings_fetch(channel, stored_settings_decode, stored) == 0;
+            has_reply |= cake__cluster_settings_fetch(channel, uuid, stored_settings_decode, stored) == 0;
         cake_channel_close(channel);
     }
     return has_reply;

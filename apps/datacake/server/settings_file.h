@@ -17,8 +17,11 @@ int settings_file_write(const char *dir, const stored_settings_t *stored, const 
  * key. Returns 0 or an error. */
 int settings_file_restore(const char *dir);
 
-/* Asks the seeds for the settings until *stored has a revision, but at most for a few seconds. Returns whether a seed
- * has replied. */
-bool settings_fetch(const args_t *args, const security_t *security, stored_settings_t *stored);
+/* Reads the UUID of the cluster from a data directory. Returns false if the UUID is unknown, or a node runs there. */
+bool settings_find_uuid(const char *dir, char uuid[CAKE_UUID_TEXT_MAX]);
+
+/* Asks the seeds for the settings until *stored has a revision, but at most for a few seconds. Unless `uuid` is NULL,
+ * the seeds of other clusters do not reply. Returns whether a seed has replied. */
+bool settings_fetch(const args_t *args, const security_t *security, const char *uuid, stored_settings_t *stored);
 
 #endif

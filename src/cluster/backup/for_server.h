@@ -11,7 +11,7 @@
 int cake__backup_available_groups(cake_node_t *node, const cake_backup_options_t *options,
                                   cake_cluster_outcome_t *outcome);
 
-/* Reads the UUID of the cluster. It is empty if the backup does not record one. `registers` may be NULL. */
+/* Reads the UUID of the cluster. It is empty if the backup does not record one. Either backend may be NULL. */
 int cake__backup_read_uuid(cake_storage_t *store, cake_storage_t *registers, char uuid[CAKE_UUID_TEXT_MAX]);
 
 /* A copy of a node's files has a log, whose commands are missing from the snapshots. cake_backup writes no log. */
