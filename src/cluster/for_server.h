@@ -59,6 +59,10 @@ int cake__cluster_settings_confirm(cake__cluster_settings_t *settings, uint64_t 
 int cake__cluster_settings_write(cake__cluster_settings_t *settings, cake__settings_copy_t next,
                                  char why[CAKE__CLUSTER_SETTINGS_WHY_TEXT]);
 
+/* Checks that no node is too old for a write. Returns 0, CAKE_ECLOSED, or CAKE_EVERSION with the reason. */
+int cake__cluster_settings_check_versions(cake__cluster_settings_t *settings,
+                                          char why[CAKE__CLUSTER_SETTINGS_WHY_TEXT]);
+
 /* Ends the writes and the calls of `changed`. Later calls return CAKE_ECLOSED. The settings may be NULL. */
 void cake__cluster_settings_stop(cake__cluster_settings_t *settings);
 /* Frees the stopped settings, which may be NULL. Call this function before the store closes. */

@@ -232,6 +232,28 @@ static const char *describe_error(int err)
     }
 }
 
+static void describe_old_node(const char *lacking, char why[CAKE__CLUSTER_SETTINGS_WHY_TEXT])
+{
+    (void)snprintf(why, CAKE__CLUSTER_SETTINGS_WHY_TEXT, "settings cannot change yet, because %s", lacking);
+}
+
+static int check_versions_on_loop(void *arg)
+{
+    const settings_call_t *call = arg;
+    char lacking[CAKE__STORE_LACKING_TEXT];
+    if (call->settings->config.is_closed)
+        return CAKE_ECLOSED;
+    if (!cake__store_lacks(call->settings->config.store, CAKE__FEATURE_SETTINGS, lacking))
+        return 0;
+    describe_old_node(lacking, call->arg);
+    return CAKE_EVERSION;
+}
+
+int cake__cluster_settings_check_versions(cake__cluster_settings_t *settings, char why[CAKE__CLUSTER_SETTINGS_WHY_TEXT])
+{
+    return cake__run_on_loop(settings->config.env, check_versions_on_loop, &(settings_call_t){settings, .arg = why});
+}
+
 int cake__cluster_settings_write(cake__cluster_settings_t *settings, cake__settings_copy_t next,
                                  char why[CAKE__CLUSTER_SETTINGS_WHY_TEXT])
 {
@@ -245,7 +267,7 @@ int cake__cluster_settings_write(cake__cluster_settings_t *settings, cake__setti
                        "node",
                        write->config.unconfirmed_by);
     else if (err == CAKE_EVERSION && write->lacking[0] != '\0')
-        (void)snprintf(why, CAKE__CLUSTER_SETTINGS_WHY_TEXT, "settings cannot change yet, because %s", write->lacking);
+        describe_old_node(write->lacking, why);
     else
         (void)snprintf(why, CAKE__CLUSTER_SETTINGS_WHY_TEXT, "%s", describe_error(err));
     return err;

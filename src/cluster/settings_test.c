@@ -193,11 +193,15 @@ static void an_old_node_prevents_writes(void **state)
 {
     fixture_t *fixture = *state;
     cake_node_t *node = fixture->voting.cluster.members[3].node;
+    char why[CAKE__CLUSTER_SETTINGS_WHY_TEXT];
+    assert_int_equal(cake__cluster_settings_check_versions(fixture->servers[1].settings, why), 0);
     node->version.features &= ~(UINT64_C(1) << CAKE__FEATURE_SETTINGS);
     assert_int_equal(cake__run_on_loop(node->env, publish_features, node), 0);
     pass_ms(&fixture->voting, 3000);
     expect_write(fixture, 1, 0, "first", CAKE_EVERSION, "node 3");
     expect_everywhere(fixture, "");
+    assert_int_equal(cake__cluster_settings_check_versions(fixture->servers[1].settings, why), CAKE_EVERSION);
+    assert_non_null(strstr(why, "node 3"));
 }
 
 int main(void)

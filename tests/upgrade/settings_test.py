@@ -48,6 +48,7 @@ def test_only_maxmemory_changes_before_the_last_node_is_upgraded(cluster: Cluste
     before = get_values(first) | {"maxmemory": MAXMEMORY.decode()}
     refused(first.run("config", "unset", "maxmemory"), 2, "until all nodes have been upgraded")
     refused(first.run("config", "set", "replace-after", "400"), 5, "node 3 (0.4.0)", "upgrade that node")
+    refused(first.run("config", "set", "db.0", "consistent,sharded"), 5, "node 3 (0.4.0)", "upgrade that node")
     assert last.run("config", "set", "replace-after", "400").status != 0
     last.stop()  # A node that is down counts with its last version.
     refused(second.run("config", "set", "db.1", "consistent,sharded"), 5, "node 3 (0.4.0)", "upgrade that node")

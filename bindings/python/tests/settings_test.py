@@ -114,6 +114,8 @@ class Settings(unittest.TestCase):
             self.assertEqual(read_limit(node, "proto-max-bulk-len"), 100 << 20)
             run("wait", f"--http={url}")
             eventually(lambda: node.published("datacake.config"))
+            node.publish("http", b"127.0.0.1:1")  # The name does not make the program a server.
+            eventually(lambda: "127.0.0.1:1" in run("members", "--json", f"--http={url}"))
             node.set_setting("redis-script-timeout-ms", 700)
             self.assertEqual(read_limit(node, "lua-time-limit"), 700)
             node.unset_setting("redis-script-timeout-ms")

@@ -173,11 +173,10 @@ json_t *settings_serve_check(http_t *http, const json_t *body)
     return json_pack("{s:I,s:s*}", "revision", (json_int_t)revision, "problem", is_fit ? NULL : problem);
 }
 
-/* A server publishes the first name from its start on, and older versions publish the second name. */
+/* Every server publishes this name from its start on. A server of version 0.4.0 does not, and passes for a program. */
 static bool is_program(cake_node_t *node, uint16_t node_id)
 {
-    return cake_node_published(node, node_id, CAKE__SETTINGS_SERVER, NULL, &(size_t){0}) == CAKE_ENOTFOUND &&
-           cake_node_published(node, node_id, "http", NULL, &(size_t){0}) == CAKE_ENOTFOUND;
+    return cake_node_published(node, node_id, CAKE__SETTINGS_SERVER, NULL, &(size_t){0}) == CAKE_ENOTFOUND;
 }
 
 /* Names the mode of a value as cake__redis_published_mode does. */
@@ -202,13 +201,16 @@ static int judge_program(const change_t *change, uint16_t node_id)
     else
         (void)cluster_setting_read(change->setting, options->settings->flags, &value);
     const bool differs = served != NULL && value.len > 0 && strcmp(served, name_mode(value.data)) != 0;
-    const int err = value.failed ? CAKE_ENOMEM : 0;
+    int err = value.failed ? CAKE_ENOMEM : 0;
     text_free(&value);
-    return !differs ? err
-                    : refuse(change, CAKE_ECONFLICT,
-                             "node %u is a program whose options give database %u the mode %s, so nothing has changed; "
-                             "first restart that program with the new mode, or without that database",
-                             node_id, db, served);
+    if (err == 0 && differs) /* The node may be an old server, which needs an upgrade instead of other options. */
+        err = cake__cluster_settings_check_versions(options->settings->replica, change->why);
+    if (err != 0 || !differs)
+        return err;
+    return refuse(change, CAKE_ECONFLICT,
+                  "node %u is a program whose options give database %u the mode %s, so nothing has changed; first "
+                  "restart that program with the new mode, or without that database",
+                  node_id, db, served);
 }
 
 /* Returns CAKE_EBUSY if the node may still pass. A node that misses the end of a rotation could not return. A node
