@@ -69,7 +69,7 @@ void cake__cluster_settings_stop(cake__cluster_settings_t *settings);
 void cake__cluster_settings_free(cake__cluster_settings_t *settings);
 
 /* Lets a server set a setting, or unset it if `value` is NULL. Sets *has_server, and does nothing if no server is up.
- * After an error, `why` may have the reason. */
+ * The call ends within a minute, however many servers it tries. After an error, `why` may have the reason. */
 int cake__cluster_settings_ask_servers(cake_store_t *store, const char *name, const char *value, bool *has_server,
                                        char why[CAKE__SETTINGS_REASON_TEXT]);
 

@@ -2,17 +2,29 @@
 #include "cluster/settings_request.h"
 
 #include "cluster/cluster.h"
+#include "rpc/rpc.h"
 #include "store/frontend.h"
 
 #include <stdio.h>
 
+/* One request goes to one server after another. */
 typedef struct {
     cake_store_t *store;
-    uint16_t server_id;
     cake_slice_t body;
+    uint64_t deadline_ns; /* The first call sets the time at which the last call must end. */
+    bool is_uncertain;    /* A server may have received the request, and has not replied. */
+    /* The remaining members belong to the current call. */
+    uint16_t server_id;
     cake_gate_t gate;
     cake_reply_t *reply;
 } request_t;
+
+static int report_no_reply(char why[CAKE__SETTINGS_REASON_TEXT])
+{
+    (void)snprintf(why, CAKE__SETTINGS_REASON_TEXT,
+                   "the server has not replied, so the change may or may not take effect; repeat it");
+    return CAKE_EUNCERTAIN;
+}
 
 void cake__settings_put_request(cake__buf_t *out, const char *author, cake_slice_t name, const cake_slice_t *value)
 {
@@ -27,11 +39,8 @@ void cake__settings_put_request(cake__buf_t *out, const char *author, cake_slice
 int cake__settings_read_reply(cake_slice_t reply, char why[CAKE__SETTINGS_REASON_TEXT])
 {
     const char *bytes = reply.data;
-    if (reply.len == 0) {
-        (void)snprintf(why, CAKE__SETTINGS_REASON_TEXT,
-                       "the server has not replied, so the change may or may not take effect; repeat it");
-        return CAKE_EUNCERTAIN;
-    }
+    if (reply.len == 0)
+        return report_no_reply(why);
     (void)snprintf(why, CAKE__SETTINGS_REASON_TEXT, "%.*s", (int)reply.len - 1, bytes + 1);
     return -(int)(uint8_t)bytes[0];
 }
@@ -46,19 +55,38 @@ static void on_reply(cake_reply_t *reply, void *arg)
 static int send_request(void *arg)
 {
     request_t *request = arg;
+    cake_env_t *env = request->store->env;
+    if (request->deadline_ns == 0)
+        request->deadline_ns = cake__deadline_ns(env, CAKE__SETTINGS_REQUEST_MS);
+    const uint64_t now_ns = cake__now_ns(env);
+    if (now_ns + CAKE_NS_PER_MS > request->deadline_ns)
+        return CAKE_ETIMEDOUT;
     return cake__store_call_path(request->store, request->server_id, CAKE__SETTINGS_REQUEST_PATH, &request->body, 1,
-                                 CAKE__SETTINGS_REQUEST_MS, on_reply, request, NULL);
+                                 (request->deadline_ns - now_ns) / CAKE_NS_PER_MS, on_reply, request, NULL);
 }
 
-/* Sets *is_final unless another server may succeed. A change can be repeated, even if it has already taken effect. */
-static int ask_server(request_t request, bool *is_final, char why[CAKE__SETTINGS_REASON_TEXT])
+/* A call fails with CAKE_EUNAVAILABLE if the server does not run the service, because it is starting or stopping. */
+static int read_failure(request_t *request, char why[CAKE__SETTINGS_REASON_TEXT])
 {
-    int err = cake__run_and_wait(request.store->env, send_request, &request, &request.gate);
-    const int call_err = err != 0 ? err : cake_reply_err(request.reply);
-    if (err == 0)
-        err = cake__settings_read_reply(call_err == 0 ? cake_reply_body(request.reply) : cake__slice("", 0), why);
-    *is_final = call_err != CAKE_ECONNECTION && call_err != CAKE_EUNAVAILABLE && err != CAKE_EUNAVAILABLE;
-    cake_reply_free(request.reply);
+    const int err = cake_reply_err(request->reply);
+    request->is_uncertain |= err != CAKE_EUNAVAILABLE && cake__reply_was_sent(request->reply);
+    if (err != CAKE_EUNAVAILABLE && err != CAKE_ECONNECTION)
+        return err == CAKE_ECANCELED ? CAKE_ECLOSED : err;
+    (void)snprintf(why, CAKE__SETTINGS_REASON_TEXT, "no server accepts changes at the moment; repeat the change");
+    return CAKE_EUNAVAILABLE;
+}
+
+/* Returns CAKE_EUNAVAILABLE if another server may succeed. A change can be repeated, even if it has taken effect. */
+static int ask_server(request_t *request, uint16_t server_id, char why[CAKE__SETTINGS_REASON_TEXT])
+{
+    request->server_id = server_id;
+    why[0] = '\0';
+    int err = cake__run_and_wait(request->store->env, send_request, request, &request->gate);
+    if (err != 0)
+        return err;
+    err = cake_reply_err(request->reply) == 0 ? cake__settings_read_reply(cake_reply_body(request->reply), why)
+                                              : read_failure(request, why);
+    cake_reply_free(request->reply);
     return err;
 }
 
@@ -83,16 +111,17 @@ int cake__cluster_settings_ask_servers(cake_store_t *store, const char *name, co
     (void)snprintf(author, sizeof author, "the program on node %u", cake_node_id(store->node));
     cake__settings_put_request(&body, author, cake__slice_str(name), value != NULL ? &text : NULL);
     int err = body.err != 0 ? body.err : cake_node_members(store->node, &members, &count);
-    bool is_final = err != 0;
+    request_t request = {store, cake__buf_slice(&body)};
     *has_server = false;
-    for (size_t i = 0; !is_final && i < 2 * count; i++) {
+    for (size_t i = 0; (!*has_server || err == CAKE_EUNAVAILABLE) && i < 2 * count; i++) {
         const cake_member_t *member = &members[i < count ? i : i - count];
         if (!is_server(store->node, member, i < count))
             continue;
         *has_server = true;
-        err = ask_server((request_t){store, member->node_id, cake__buf_slice(&body)}, &is_final, why);
+        err = ask_server(&request, member->node_id, why);
     }
     cake_members_free(members);
     cake__buf_free(&body);
-    return err;
+    /* A refusal says nothing about the earlier server that has not replied. */
+    return err != 0 && request.is_uncertain ? report_no_reply(why) : err;
 }

@@ -204,6 +204,85 @@ static void an_old_node_prevents_writes(void **state)
     assert_non_null(strstr(why, "node 3"));
 }
 
+/* ---- Requests to servers ----------------------------------------------------------------------------------------- */
+
+/* A responder plays the service of a server. It replies after a delay, and may be cut off by the request. */
+typedef struct {
+    cluster_t *cluster;
+    int id;
+    bool is_lost;
+    uint64_t delay_ms;
+    int err;
+    cake_timer_t timer;
+    cake_rpc_call_t *call;
+} responder_t;
+
+static void respond(void *arg)
+{
+    const responder_t *responder = arg;
+    (void)cake_rpc_reply(responder->call, (const char[]){(char)-responder->err, 'n', 'o'}, 3);
+}
+
+static void serve_change(cake_rpc_call_t *call, void *arg)
+{
+    responder_t *responder = arg;
+    responder->call = call;
+    responder->timer = CAKE_TIMER_INIT(respond, responder);
+    cake__timer_arm_ms(responder->cluster->members[responder->id].store->env, &responder->timer, responder->delay_ms);
+    if (responder->is_lost)
+        cluster_cut_off(responder->cluster, responder->id, true);
+}
+
+/* Node 1 is a program. It asks node 2 first, because only that server has a Redis port. */
+static void expect_request(fixture_t *fixture, responder_t first, responder_t second, int err, const char *text)
+{
+    static const cake_rpc_method_t methods[] = {{"change", serve_change, 0}};
+    cluster_t *cluster = &fixture->voting.cluster;
+    responder_t responders[] = {[2] = first, [3] = second};
+    char why[CAKE__SETTINGS_REASON_TEXT] = "";
+    bool has_server;
+    for (int id = 2; id <= NODES; id++) {
+        const cake_rpc_service_t service = {CAKE__SETTINGS_SERVER, methods, 1, &responders[id]};
+        responders[id].cluster = cluster;
+        responders[id].id = id;
+        assert_int_equal(cake_node_add_service(cluster->members[id].node, &service), 0);
+        assert_int_equal(cake_node_publish(cluster->members[id].node, service.name, &(uint8_t){id == 2}, 1), 0);
+    }
+    pass_ms(&fixture->voting, 3000);
+    const int result = cake__cluster_settings_ask_servers(cluster->members[1].store, "name", "1", &has_server, why);
+    pass_ms(&fixture->voting, first.delay_ms + second.delay_ms + 1);
+    for (int id = 2; id <= NODES; id++)
+        assert_int_equal(cake_node_remove_service(cluster->members[id].node, CAKE__SETTINGS_SERVER), 0);
+    cluster_cut_off(cluster, 2, false);
+    assert_non_null(responders[3].call);
+    assert_int_equal(result, err);
+    assert_non_null(strstr(why, text));
+}
+
+static const responder_t lost_server = {.is_lost = true, .delay_ms = 1};
+
+static void a_refusal_after_a_lost_request_leaves_the_outcome_unknown(void **state)
+{
+    expect_request(*state, lost_server, (responder_t){.err = CAKE_ENOTENOUGHNODES}, CAKE_EUNCERTAIN, "may or may not");
+}
+
+static void another_server_completes_a_lost_request(void **state)
+{
+    expect_request(*state, lost_server, (responder_t){0}, 0, "");
+}
+
+static void a_refusal_after_a_stopping_server_is_certain(void **state)
+{
+    expect_request(*state, (responder_t){.err = CAKE_EUNAVAILABLE}, (responder_t){.err = CAKE_EINVAL}, CAKE_EINVAL,
+                   "no");
+}
+
+static void all_servers_share_one_time_limit(void **state)
+{
+    expect_request(*state, (responder_t){.delay_ms = 40000, .err = CAKE_EUNAVAILABLE}, (responder_t){.delay_ms = 40000},
+                   CAKE_EUNCERTAIN, "may or may not");
+}
+
 int main(void)
 {
 #define TEST(name) cmocka_unit_test_setup_teardown(name, open_fixture, close_fixture)
@@ -214,6 +293,10 @@ int main(void)
         TEST(a_rescued_register_gets_the_newest_copy_back),
         TEST(a_node_that_stops_reports_no_conflict),
         TEST(an_old_node_prevents_writes),
+        TEST(a_refusal_after_a_lost_request_leaves_the_outcome_unknown),
+        TEST(another_server_completes_a_lost_request),
+        TEST(a_refusal_after_a_stopping_server_is_certain),
+        TEST(all_servers_share_one_time_limit),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);
