@@ -126,8 +126,26 @@ def test_config_reads_and_changes_the_cluster_settings(cluster: Cluster) -> None
         assert change(second, "get", "replace-after") == "30\n" and change(second, "get", "maxmemory") == "0\n"
         first.wait_log("the Redis user default has set the setting replace-after")
 
-        assert client("CONFIG", "REWRITE") == client("CONFIG", "SET", "slowlog-max-len", 5) == b"OK"
-        assert "slowlog-max-len lasts only until" in str(client("CONFIG", "REWRITE"))
+        assert client("CONFIG", "REWRITE") == b"OK"
+
+
+def test_config_rewrite_fails_only_while_a_restart_would_lose_a_value(cluster: Cluster) -> None:
+    with Redis(cluster, "a") as node:
+        node.on_port("--redis-db", "1=data", "--slowlog-max-len", "7").wait_ready()
+        client, other = Client(node.port), Client(node.port)
+        assert client("SELECT", 1) == b"OK"
+        changes = {"slowlog-max-len": 5, "notify-keyspace-events": "KEA", "maxmemory-clients": "77mb",
+                   "client-output-buffer-limit": "pubsub 1mb 1mb 1", "lua-time-limit": 900}
+        configured = {name: client("CONFIG", "GET", name)[1] for name in changes}
+        for name, value in changes.items():
+            assert client("CONFIG", "SET", name, value, "timeout", 1000) == b"OK"
+            assert client("CONFIG", "SET", "timeout", 0) == b"OK"
+            assert f"{name} lasts only until" in str(other("CONFIG", "REWRITE"))
+            assert client("CONFIG", "SET", name, configured[name]) == b"OK"
+            assert other("CONFIG", "REWRITE") == b"OK"
+        assert client("CONFIG", "SET", "busy-reply-threshold", 900) == b"OK"
+        change(node, "set", "redis-script-timeout-ms", "800")  # The stored value replaces the local change.
+        assert client("CONFIG", "REWRITE") == b"OK"
 
 
 def test_a_node_starts_with_a_value_that_it_could_not_refuse(cluster: Cluster) -> None:

@@ -127,11 +127,8 @@ static const char *set_one(const cake__resp_client_t *client, cake_slice_t name,
         return "the password changes the users of the cluster, so set it with a command of its own";
     if (shared != NULL)
         return set_shared(client, shared, value, applies);
-    if (setting != NULL && cake__setting_is_local(setting)) {
-        if (applies && !has_value(client, setting, value))
-            client->server->local_change = setting->about.name;
+    if (setting != NULL && cake__setting_is_local(setting))
         return cake__setting_change(setting, applies ? client->server : NULL, value);
-    }
     if (is_tuning(name) || (setting != NULL && has_value(client, setting, value)))
         return NULL;
     if (cake__is_cluster_setting(client->server, name))
@@ -228,7 +225,7 @@ static void run_resetstat(cake__resp_call_t *call)
 /* The cluster stores all other changes immediately. */
 static void run_rewrite(cake__resp_call_t *call)
 {
-    const char *name = cake__client_of(call)->server->local_change;
+    const char *name = cake__settings_find_local_change(cake__client_of(call)->server);
     if (name == NULL)
         cake__reply_ok(&call->reply);
     else

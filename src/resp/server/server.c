@@ -38,6 +38,7 @@ static void free_server(cake__resp_server_t *server)
     cake__cluster_map_free(server);
     cake__buf_free(&server->accepted_queries);
     cake__buf_free(&server->cluster_settings);
+    cake__buf_free(&server->start_values);
     cake__free(server->alloc, server);
 }
 

@@ -60,9 +60,9 @@ typedef struct cake__resp_server {
     /* The configured default user is NULL, is in the set, or is the next member (auth.c). */
     const cake__acl_user_t *configured_default;
     cake__acl_user_t composed_default;
-    void (*shut_down)(void);      /* The function may be NULL. */
-    cake__buf_t cluster_settings; /* These are the pairs of cake__redis_set_cluster_settings. */
-    const char *local_change;     /* CONFIG SET has changed this setting on this node alone, unless it is NULL. */
+    void (*shut_down)(void);               /* The function may be NULL. */
+    cake__buf_t cluster_settings;          /* These are the pairs of cake__redis_set_cluster_settings. */
+    cake__buf_t start_values;              /* A restart would give these values to the local settings (settings.c). */
     cake__port_limits_t configured_limits; /* The port was opened with these limits. */
     uint64_t stored_timeout_ms;            /* cake__redis_follow_limits has last seen this stored script timeout. */
     uint64_t last_id;

@@ -172,11 +172,12 @@ static const char *change_output_limits(cake__resp_server_t *server, cake_slice_
 
 /* ---- The table --------------------------------------------------------------------------------------------------- */
 
-#define MEMBER(name) .offset = offsetof(cake__resp_server_t, name)
+#define MEMBER(name) .offset = offsetof(cake__resp_server_t, name), .size = sizeof((cake__resp_server_t *)NULL)->name
 
 const cake__port_setting_t cake__settings[] = {
     {{"notify-keyspace-events"},
      .format_shared = format_events,
+     MEMBER(context.events),
      .change = change_events,
      .parse_shared = parse_events,
      .shared = CAKE__SETTING_EVENTS},
@@ -188,7 +189,10 @@ const cake__port_setting_t cake__settings[] = {
      .format_shared = format_max_memory,
      .parse_shared = parse_max_memory,
      .shared = CAKE__SETTING_MAX_MEMORY},
-    {{"maxmemory-clients"}, .number = get_client_memory, .change = change_client_memory},
+    {{"maxmemory-clients"},
+     .number = get_client_memory,
+     .change = change_client_memory,
+     MEMBER(protection.buffer_limit)},
     {{"maxmemory-samples"}, .number = get_sample_count},
     {{"client-query-buffer-limit"}, .number = get_max_command},
     {{"stream-node-max-entries"},
@@ -200,7 +204,10 @@ const cake__port_setting_t cake__settings[] = {
      .parse_shared = parse_policy,
      .shared = CAKE__SETTING_POLICY},
     {{"bind"}, .format = format_bind},
-    {{"client-output-buffer-limit"}, .format = format_output_limits, .change = change_output_limits},
+    {{"client-output-buffer-limit"},
+     .format = format_output_limits,
+     .change = change_output_limits,
+     MEMBER(protection.output_limits)},
     {{"unixsocket"}, .format = format_socket_path},
     {{"unixsocketperm"}, .format = format_socket_mode},
     {{"slowlog-log-slower-than", -1, INT64_MAX}, MEMBER(context.statistics.slow_us)},
@@ -247,7 +254,7 @@ void cake__setting_format(const cake__port_setting_t *setting, const cake__sessi
     } else if (setting->number != NULL) {
         (void)snprintf(out, CAKE__SETTING_TEXT, "%llu", (unsigned long long)setting->number(session));
     } else {
-        CAKE_ASSERT(setting->offset != 0);
+        CAKE_ASSERT(setting->size == sizeof number);
         memcpy(&number, (const char *)server_of(session) + setting->offset, sizeof number);
         (void)snprintf(out, CAKE__SETTING_TEXT, "%lld", (long long)number);
     }
@@ -299,7 +306,39 @@ int cake__settings_init(cake__resp_server_t *server, const cake__redis_extras_t 
         if (start_with(server, extras->values[i]) != NULL)
             return CAKE_EINVAL;
     }
-    return 0;
+    cake__buf_init(&server->start_values, server->alloc);
+    for (const cake__port_setting_t *row = cake__settings; row->about.name != NULL; row++)
+        cake__put_bytes(&server->start_values, (const char *)server + row->offset, row->size);
+    return server->start_values.err;
+}
+
+/* The start values are copies of the members, in the order of the rows. */
+static uint8_t *start_value_of(const cake__resp_server_t *server, const cake__port_setting_t *setting)
+{
+    size_t at = 0;
+    for (const cake__port_setting_t *row = cake__settings; row < setting; row++)
+        at += row->size;
+    CAKE_ASSERT(at + setting->size <= server->start_values.len);
+    return server->start_values.data + at;
+}
+
+const char *cake__settings_find_local_change(const cake__resp_server_t *server)
+{
+    for (const cake__port_setting_t *row = cake__settings; row->about.name != NULL; row++) {
+        if (memcmp(start_value_of(server, row), (const char *)server + row->offset, row->size) != 0)
+            return row->about.name;
+    }
+    return NULL;
+}
+
+/* The node would also start with this limit, so it is no local change under either of its names. */
+static void configure_lua_time_limit(cake__resp_server_t *server, int64_t limit_ms)
+{
+    server->context.script_timeout_ms = limit_ms;
+    for (const cake__port_setting_t *row = cake__settings; row->about.name != NULL; row++) {
+        if (row->offset == offsetof(cake__resp_server_t, context.script_timeout_ms))
+            memcpy(start_value_of(server, row), &limit_ms, sizeof limit_ms);
+    }
 }
 
 /* ---- The values that the cluster stores -------------------------------------------------------------------------- */
@@ -354,7 +393,7 @@ static int set_limits(void *arg)
     const bool exceeds_store = limits->max_string_bytes > context->store->options.max_value_bytes;
     context->max_string_bytes = exceeds_store ? limits->max_string_bytes : 0;
     if (limits->lua_time_limit_ms != 0)
-        context->script_timeout_ms = (int64_t)limits->lua_time_limit_ms;
+        configure_lua_time_limit(change->server, (int64_t)limits->lua_time_limit_ms);
     if (!cake__consistent_is_open(consistent))
         return 0;
     consistent->script_timeout_ms = limits->script_timeout_ms;

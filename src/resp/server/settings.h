@@ -9,12 +9,12 @@
 
 #define CAKE__SETTING_TEXT (CAKE_ADDR_TEXT_MAX * (CAKE__REDIS_MORE_ADDRS_MAX + 1)) /* `bind` has the longest value. */
 
-/* A row has exactly one of the members `constant`, `offset`, `number`, `format` and `format_shared`, which
- * provides the value. */
+/* A row has at most one of the members `constant`, `number`, `format` and `format_shared`, which provides the value.
+ * Otherwise, the value is the int64_t at `offset`. */
 typedef struct cake__port_setting {
     cake__redis_setting_t about;
     const char *constant;
-    size_t offset; /* The value is the int64_t at this offset in the server, and CONFIG SET can change it. */
+    size_t offset, size; /* Unless the size is 0, CONFIG SET changes this member of the server, which has no padding. */
     uint64_t (*number)(const cake__session_t *session);
     void (*format)(const cake__session_t *session, char *out);
     /* Optional. Changes the value on this node, unless `server` is NULL. Returns why the text is invalid, or NULL. */
@@ -37,14 +37,17 @@ void cake__setting_format(const cake__port_setting_t *setting, const cake__sessi
 /* Returns whether a node has a value of its own that CONFIG SET can change. */
 static inline bool cake__setting_is_local(const cake__port_setting_t *setting)
 {
-    return setting->offset != 0 || setting->change != NULL;
+    return setting->size != 0;
 }
 
 /* Changes such a value, or only checks the text if `server` is NULL. Returns why the text is invalid, or NULL. */
 const char *cake__setting_change(const cake__port_setting_t *setting, cake__resp_server_t *server, cake_slice_t text);
 
+/* Returns the name of a setting whose current value a restart would lose, or NULL. */
+const char *cake__settings_find_local_change(const cake__resp_server_t *server);
+
 /* Applies extras->values, which come from redis.conf. The databases of the server must be initialized, and the server
- * must not have started. Returns 0 or CAKE_EINVAL. */
+ * must not have started. Returns 0, CAKE_EINVAL or CAKE_ENOMEM. */
 int cake__settings_init(cake__resp_server_t *server, const cake__redis_extras_t *extras);
 
 #endif
