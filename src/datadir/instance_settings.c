@@ -51,6 +51,27 @@ static int add_setting(cake__buf_t *list, const char *name, const char *value, b
     return list->err;
 }
 
+/* Reads the setting at the position *at, and advances the position. Returns false at the end of the list. */
+static bool next_setting(const cake__buf_t *list, size_t *at, cake_setting_t *setting)
+{
+    if (*at >= list->len)
+        return false;
+    const char *name = (const char *)list->data + *at + 1, *value = name + strlen(name) + 1;
+    *setting = (cake_setting_t){name, value, list->data[*at] != 0};
+    *at += strlen(name) + strlen(value) + 3;
+    return true;
+}
+
+static bool is_listed(const cake__buf_t *list, const char *name)
+{
+    cake_setting_t setting;
+    for (size_t at = 0; next_setting(list, &at, &setting);) {
+        if (strcmp(setting.name, name) == 0)
+            return true;
+    }
+    return false;
+}
+
 /* The stored values also include the encrypted passwords and the progress of changes, which have no flag. */
 static int add_stored(const char *const *columns, void *list)
 {
@@ -62,17 +83,17 @@ static int add_stored(const char *const *columns, void *list)
     return is_database || cake__flag_find(columns[0]) != NULL ? add_setting(list, columns[0], columns[1], true) : 0;
 }
 
-static int add_unstored(const cake__instance_t *instance, const cake__owned_settings_t *stored, cake__buf_t *list)
+/* Adds the options that the list lacks. The limits of the Redis port are 0 if the node has no port. */
+static int add_unstored(const cake__cluster_options_t *configured, cake__buf_t *list)
 {
+    const bool has_port = configured->port.script_timeout_ms != 0;
     int err = 0;
     for (const cake__flag_t *flag = cake__flags; err == 0 && flag->name != NULL; flag++) {
-        cake__buf_t value = {.alloc = list->alloc};
-        char configured[CAKE__FLAG_RULE_TEXT];
-        if (flag->kind == CAKE__FLAG_OPTION && (err = find_value(stored, flag->name, &value)) == 0 && value.len == 0) {
-            cake__flag_format_option(flag, &instance->follower.configured, configured);
-            err = add_setting(list, flag->name, configured, false);
-        }
-        cake__buf_free(&value);
+        char value[CAKE__FLAG_RULE_TEXT];
+        if (!cake__flag_is_option(flag) || (flag->kind == CAKE__FLAG_PORT && !has_port) || is_listed(list, flag->name))
+            continue;
+        cake__flag_format_option(flag, configured, value);
+        err = add_setting(list, flag->name, value, false);
     }
     return err;
 }
@@ -83,11 +104,13 @@ static void add_shared(const cake__redis_shared_t *shared, void *list)
     (void)add_setting(list, shared->name, shared->value, shared->is_stored);
 }
 
-static int add_dataset(const cake__instance_t *instance, cake__buf_t *list)
+/* Reads the limits with which the Redis port was opened, and adds the settings of the consistent databases. */
+static int read_port(const cake__instance_t *instance, cake__port_limits_t *configured, cake__buf_t *list)
 {
     cake_redis_t *redis = cake__redis_find(instance->parts.node);
     if (redis == NULL)
         return 0;
+    configured->script_timeout_ms = cake__redis_configured_script_timeout(redis);
     cake__redis_refresh_shared(redis);
     const int err = cake__redis_list_shared(redis, add_shared, list);
     return err != 0 ? err : list->err;
@@ -99,7 +122,7 @@ static int change_dataset(const cake__instance_t *instance, const char *name, co
     return redis == NULL ? CAKE_ENOTFOUND : cake__redis_set_shared(redis, name, value, why);
 }
 #else
-static int add_dataset(const cake__instance_t *instance, cake__buf_t *list)
+static int read_port(const cake__instance_t *instance, cake__port_limits_t *configured, cake__buf_t *list)
 {
     return 0;
 }
@@ -115,19 +138,20 @@ int cake_instance_list_settings(cake_instance_t *parts, cake_setting_fn fn, void
     const cake__instance_t *instance = (const cake__instance_t *)parts;
     cake__owned_settings_t stored = {0};
     cake__buf_t list = {.alloc = cake__alloc_or_default(NULL)};
-    int err = parts == NULL || fn == NULL ? CAKE_EINVAL : read_stored(instance, &stored);
+    cake_setting_t setting;
+    if (parts == NULL || fn == NULL)
+        return CAKE_EINVAL;
+    cake__cluster_options_t configured = instance->follower.configured;
+    int err = read_stored(instance, &stored);
     if (err == 0)
-        err = add_dataset(instance, &list);
-    if (err == 0)
-        err = add_unstored(instance, &stored, &list);
+        err = read_port(instance, &configured.port, &list);
     if (err == 0)
         err = cake__json_query("SELECT key, value FROM json_each(?1) ORDER BY key", cake__buf_slice(&stored.body),
                                add_stored, &list);
-    for (size_t at = 0; err == 0 && at < list.len;) {
-        const char *name = (const char *)list.data + at + 1, *value = name + strlen(name) + 1;
-        fn(&(cake_setting_t){name, value, list.data[at] != 0}, arg);
-        at += strlen(name) + strlen(value) + 3;
-    }
+    if (err == 0)
+        err = add_unstored(&configured, &list);
+    for (size_t at = 0; err == 0 && next_setting(&list, &at, &setting);)
+        fn(&setting, arg);
     cake__buf_free(&stored.body);
     cake__buf_free(&list);
     return err;

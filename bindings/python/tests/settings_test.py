@@ -76,6 +76,18 @@ class Settings(unittest.TestCase):
             node.unset_setting("maxmemory")
             self.assertEqual(node.settings()["maxmemory"], Setting("0", stored=False))
 
+    def test_a_program_lists_the_script_timeout_of_its_port(self):
+        name = "redis-script-timeout-ms"
+        with open_node(1) as node:
+            self.assertNotIn(name, node.settings())
+        with open_node(1, redis="127.0.0.1:0") as node:
+            node.wait(timeout=PATIENCE)
+            self.assertEqual(node.settings()[name], Setting("5000", stored=False))
+            node.set_setting(name, 700)
+            self.assertEqual(node.settings()[name], Setting("700", stored=True))
+            node.unset_setting(name)
+            self.assertEqual(node.settings()[name], Setting("5000", stored=False))
+
     def test_a_program_and_a_server_follow_each_other(self):
         with contextlib.ExitStack() as stack:
             url = stack.enter_context(server(stack.enter_context(tempfile.TemporaryDirectory()), "sqlite"))

@@ -60,7 +60,7 @@ static inline bool cake__flag_is_option(const cake__flag_t *flag)
  * false, and `rule` completes the sentence "The value must be". */
 bool cake__flag_read_option(const cake__flag_t *flag, const char *text, struct cake__cluster_options *options,
                             char rule[CAKE__FLAG_RULE_TEXT]);
-/* Writes the value that the options have for a flag of the kind CAKE__FLAG_OPTION. */
+/* Writes the value that the options have for such a flag. */
 void cake__flag_format_option(const cake__flag_t *flag, const struct cake__cluster_options *options,
                               char out[CAKE__FLAG_RULE_TEXT]);
 

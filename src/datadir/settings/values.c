@@ -89,6 +89,8 @@ void cake__flag_format_option(const cake__flag_t *flag, const cake__cluster_opti
         (void)snprintf(out, CAKE__FLAG_RULE_TEXT, "%llu", (unsigned long long)options->max_tombstones);
     else if (is_named(flag, "max-value-mib"))
         (void)snprintf(out, CAKE__FLAG_RULE_TEXT, "%.10g", (double)options->max_value_bytes / (1u << 20));
+    else if (is_named(flag, "redis-script-timeout-ms"))
+        (void)snprintf(out, CAKE__FLAG_RULE_TEXT, "%llu", (unsigned long long)options->port.script_timeout_ms);
     else if (options->replace_after_ms != 0)
         (void)snprintf(out, CAKE__FLAG_RULE_TEXT, "%.10g", (double)options->replace_after_ms / 1000);
     else

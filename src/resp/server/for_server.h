@@ -107,6 +107,9 @@ typedef struct cake__redis_limits {
 /* Replaces the options with the same names. The call blocks. Returns 0 or CAKE_ECLOSED. */
 int cake__redis_set_limits(cake_redis_t *redis, cake__redis_limits_t limits);
 
+/* Returns the script timeout with which the port was opened. Any thread may call this function. */
+uint64_t cake__redis_configured_script_timeout(const cake_redis_t *redis);
+
 /* Gives the port of an instance the limits that the cluster stores, in place of its options. The function runs on the
  * event loop thread, and does nothing if the node has no port or is no instance. */
 void cake__redis_follow_limits(cake_node_t *node);

@@ -412,7 +412,13 @@ int cake__redis_set_limits(cake_redis_t *redis, cake__redis_limits_t limits)
     return cake__store_run(change.server->store, set_limits, &change);
 }
 
-/* The change of another setting must not undo a CONFIG SET lua-time-limit. */
+uint64_t cake__redis_configured_script_timeout(const cake_redis_t *redis)
+{
+    return ((const cake__resp_server_t *)redis)->configured_limits.script_timeout_ms;
+}
+
+/* This function runs after a change of any cluster setting. It replaces lua-time-limit only if the stored script
+ * timeout has changed, because a client may have given this node its own limit with CONFIG SET. */
 void cake__redis_follow_limits(cake_node_t *node)
 {
     const cake__port_limits_t *stored = cake__node_extension_arg(node, CAKE__SETTINGS_FOLLOWER);
