@@ -401,5 +401,10 @@ def test_a_node_with_data_ignores_the_settings_of_another_cluster(cluster: Clust
     assert wait_for("the value", lambda: node.run("config", "get", "backup-keep").out) == b"7\n"
 
 
+def test_a_wrong_mode_of_the_voters_points_to_the_help(cluster: Cluster) -> None:
+    refused(run_program(cluster.program, "serve", "--node-id", "1", "--storage", "memory", "--check", "--acceptors",
+                        "some"), 2, 'must be auto or manual, not "some"; see: datacake help acceptors')
+
+
 if __name__ == "__main__":
     sys.exit(main(globals()))

@@ -61,7 +61,8 @@ static int read_options(server_t *server)
     for (const flag_t *flag = cake__flags; flag->name != NULL; flag++) {
         const char *text = flag->kind == CAKE__FLAG_OPTION ? args_setting(args, flag->name) : NULL;
         if (text != NULL && !cake__flag_read_option(flag, text, &server->options, rule))
-            return fail(args, EXIT_USAGE, "--%s must be %s, not \"%s\"", flag->name, rule, text);
+            return fail(args, EXIT_USAGE, "--%s must be %s, not \"%s\"%s", flag->name, rule, text,
+                        strcmp(flag->name, "acceptors") == 0 ? "; see: datacake help acceptors" : "");
     }
     if (!args_has(args, "replace-after"))
         server->options.replace_after_ms = server->options.replace_replicas_after_ms = 0;
