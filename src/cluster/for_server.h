@@ -68,6 +68,18 @@ void cake__cluster_settings_stop(cake__cluster_settings_t *settings);
 /* Frees the stopped settings, which may be NULL. Call this function before the store closes. */
 void cake__cluster_settings_free(cake__cluster_settings_t *settings);
 
+/* A program or a Redis client sends this request to a server (settings_request.h). */
+typedef struct cake__settings_request {
+    const char *author; /* The log names this client. */
+    const char *name;
+    const char *value; /* The value ends with a zero byte, and may contain others. NULL unsets the setting. */
+    size_t value_len;
+} cake__settings_request_t;
+
+/* Decodes a request. Its strings point into `text`, which has `size` bytes and may hold a password afterward. Returns
+ * 0, CAKE_EPARSE, or CAKE_ETOOBIG unless the body is shorter than `size`. Any thread may call this function. */
+int cake__settings_read_request(cake_slice_t body, char *text, size_t size, cake__settings_request_t *out);
+
 /* Lets a server set a setting, or unset it if `value` is NULL. Sets *has_server, and does nothing if no server is up.
  * The call ends within a minute, however many servers it tries. After an error, `why` may have the reason. */
 int cake__cluster_settings_ask_servers(cake_store_t *store, const char *name, const char *value, bool *has_server,

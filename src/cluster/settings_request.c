@@ -1,4 +1,4 @@
-/* settings_request.c implements settings_request.h, and sends the request of a program. */
+/* settings_request.c encodes and decodes the call of settings_request.h, and sends the request of a program. */
 #include "cluster/settings_request.h"
 
 #include "cluster/cluster.h"
@@ -34,6 +34,20 @@ void cake__settings_put_request(cake__buf_t *out, const char *author, cake_slice
         return;
     cake__put_u8(out, 0);
     cake__put_bytes(out, value->data, value->len);
+}
+
+int cake__settings_read_request(cake_slice_t body, char *text, size_t size, cake__settings_request_t *out)
+{
+    if (body.len >= size)
+        return CAKE_ETOOBIG;
+    if (body.len == 0 || memchr(body.data, '\0', body.len) == NULL)
+        return CAKE_EPARSE;
+    memcpy(text, body.data, body.len);
+    text[body.len] = '\0';
+    const char *name = text + strlen(text) + 1, *separator = name + strlen(name), *end = text + body.len;
+    *out = (cake__settings_request_t){text, name, separator < end ? separator + 1 : NULL,
+                                      separator < end ? (size_t)(end - separator - 1) : 0};
+    return 0;
 }
 
 int cake__settings_read_reply(cake_slice_t reply, char why[CAKE__SETTINGS_REASON_TEXT])

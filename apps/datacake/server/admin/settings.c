@@ -39,7 +39,7 @@ static int change_value(http_t *http, const cluster_setting_t *setting, const ch
     }
 }
 
-static int check_request(const setting_request_t *request, char why[ARGS_MESSAGE_MAX])
+static int check_request(const cake__settings_request_t *request, char why[ARGS_MESSAGE_MAX])
 {
     if (cluster_setting_find(request->name) == NULL) {
         (void)snprintf(why, ARGS_MESSAGE_MAX,
@@ -54,7 +54,8 @@ static int check_request(const setting_request_t *request, char why[ARGS_MESSAGE
     return CAKE_EINVAL;
 }
 
-int settings_run_change(http_t *http, const setting_request_t *request, int64_t *moved_keys, char why[ARGS_MESSAGE_MAX])
+int settings_run_change(http_t *http, const cake__settings_request_t *request, int64_t *moved_keys,
+                        char why[ARGS_MESSAGE_MAX])
 {
     const cluster_setting_t *setting = cluster_setting_find(request->name);
     const char *value = request->value;
@@ -87,12 +88,13 @@ void settings_end_job(http_t *http)
 
 static int change_setting(const request_t *request, int64_t *moved_keys, char why[ARGS_MESSAGE_MAX])
 {
-    const setting_request_t change = {.author = request->user != NULL ? cake_user_name(request->user) : "a client",
-                                      .name = request->keyspace,
-                                      .value = request->method == METHOD_DELETE ? NULL
-                                               : request->body.len == 0         ? ""
-                                                                                : request->body.data,
-                                      .value_len = request->body.len};
+    const cake__settings_request_t change = {.author =
+                                                 request->user != NULL ? cake_user_name(request->user) : "a client",
+                                             .name = request->keyspace,
+                                             .value = request->method == METHOD_DELETE ? NULL
+                                                      : request->body.len == 0         ? ""
+                                                                                       : request->body.data,
+                                             .value_len = request->body.len};
     return settings_run_change(request->http, &change, moved_keys, why);
 }
 

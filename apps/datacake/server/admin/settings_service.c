@@ -13,19 +13,14 @@ typedef struct {
 
 static int change_requested(http_t *http, cake_slice_t body, char why[ARGS_MESSAGE_MAX])
 {
-    char text[REQUEST_MAX + 1] = "";
+    char text[REQUEST_MAX + 1];
+    cake__settings_request_t request;
     int64_t moved_keys;
-    if (body.len > REQUEST_MAX) {
+    int err = cake__settings_read_request(body, text, sizeof text, &request);
+    if (err == CAKE_ETOOBIG)
         (void)snprintf(why, ARGS_MESSAGE_MAX, "a value can have at most %u bytes", SETTING_VALUE_MAX);
-        return CAKE_ETOOBIG;
-    }
-    if (body.len == 0 || memchr(body.data, '\0', body.len) == NULL)
-        return CAKE_EPARSE;
-    memcpy(text, body.data, body.len);
-    const char *name = text + strlen(text) + 1, *end = text + body.len, *separator = name + strlen(name);
-    const setting_request_t request = {text, name, separator < end ? separator + 1 : NULL,
-                                       separator < end ? (size_t)(end - separator - 1) : 0};
-    const int err = settings_run_change(http, &request, &moved_keys, why);
+    if (err == 0)
+        err = settings_run_change(http, &request, &moved_keys, why);
     explicit_bzero(text, sizeof text);
     return err;
 }
