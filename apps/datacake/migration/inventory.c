@@ -6,22 +6,7 @@ static bool has_strong_keys(const target_t *target, unsigned db)
     return mode == DB_STRONG || (target->has_strong_prefixes && (mode == DB_DATA || mode == DB_CACHE));
 }
 
-/* The node also lists the names of deleted and expired registers. */
-static bool keep_existing(redis_link_t *link, key_page_t *page)
-{
-    size_t kept = 0;
-    for (size_t i = 0; i < page->count; i++)
-        link_queue(link, WORDS(WORD("EXISTS"), page->keys[i].name));
-    for (size_t i = 0; i < page->count; i++) {
-        if (!link_expect(link))
-            return false;
-        if (link->reply->integer != 0)
-            page->keys[kept++] = page->keys[i];
-    }
-    page->count = kept;
-    return true;
-}
-
+/* The node also lists the names of deleted and expired registers, which the page must not have. */
 static bool list_strong_keys(target_t *target, inventory_position_t *position, key_page_t *page)
 {
     redis_link_t *link = &target->link;
@@ -42,7 +27,7 @@ static bool list_strong_keys(target_t *target, inventory_position_t *position, k
     position->after_len = next.len;
     position->is_at_end = next.len == 0;
     redisReply *reply = link_take_reply(link);
-    return page_fill(page, reply, reply_at(reply, 1), link->problem) && keep_existing(link, page);
+    return page_fill(page, reply, reply_at(reply, 1), link->problem) && page_filter(link, page, true);
 }
 
 bool inventory_next(target_t *target, unsigned db, inventory_position_t *position, key_page_t *page)

@@ -401,17 +401,7 @@ void verifier_begin_pass(verifier_t *verifier)
 /* The scan of the source has covered the keys that the source has, so only the other keys stay in the page. */
 static bool page_keep_unknown(redis_link_t *source, key_page_t *page)
 {
-    size_t kept = 0;
-    for (size_t i = 0; i < page->count; i++)
-        link_queue(source, WORDS(WORD("EXISTS"), page->keys[i].name));
-    for (size_t i = 0; i < page->count; i++) {
-        if (!link_expect(source))
-            return false;
-        if (source->reply->integer == 0)
-            page->keys[kept++] = page->keys[i];
-    }
-    page->count = kept;
-    return true;
+    return page_filter(source, page, false);
 }
 
 static bool pass_continue_in_source(verifier_t *verifier)

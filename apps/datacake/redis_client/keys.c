@@ -47,6 +47,21 @@ bool keys_scan(redis_link_t *link, uint64_t *cursor, cake_slice_t pattern, key_p
     return page_fill(page, reply, reply_at(reply, 1), link->problem);
 }
 
+bool page_filter(redis_link_t *link, key_page_t *page, bool must_exist)
+{
+    size_t kept = 0;
+    for (size_t i = 0; i < page->count; i++)
+        link_queue(link, WORDS(WORD("EXISTS"), page->keys[i].name));
+    for (size_t i = 0; i < page->count; i++) {
+        if (!link_expect(link))
+            return false;
+        if ((link->reply->integer != 0) == must_exist)
+            page->keys[kept++] = page->keys[i];
+    }
+    page->count = kept;
+    return true;
+}
+
 bool keys_probe(redis_link_t *link, probed_key_t *keys, size_t count, bool wants_sizes)
 {
     for (size_t i = 0; i < count; i++) {

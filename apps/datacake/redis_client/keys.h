@@ -37,6 +37,9 @@ void page_free(key_page_t *page);
 /* Fills the page with the next keys of the selected database, and updates the cursor. `pattern` is that of MATCH. */
 bool keys_scan(redis_link_t *link, uint64_t *cursor, cake_slice_t pattern, key_page_t *page);
 
+/* Keeps only the keys of the page that exist on the server, or only the other keys if `must_exist` is false. */
+bool page_filter(redis_link_t *link, key_page_t *page, bool must_exist);
+
 /* Sets the types of the keys, and also their sizes if wants_sizes is true. */
 bool keys_probe(redis_link_t *link, probed_key_t *keys, size_t count, bool wants_sizes);
 
