@@ -63,6 +63,12 @@ int cake__cluster_settings_write(cake__cluster_settings_t *settings, cake__setti
 int cake__cluster_settings_check_versions(cake__cluster_settings_t *settings,
                                           char why[CAKE__CLUSTER_SETTINGS_WHY_TEXT]);
 
+/* A change starts again after CAKE_ECONFLICT, but must not overwrite a concurrent change of the same setting. Returns
+ * true, with the reason, if the `current` value is neither the one that the change has `seen` nor the `wanted` one.
+ * NULL stands for no value. */
+bool cake__setting_is_contested(const char *name, const char *seen, const char *current, const char *wanted,
+                                char why[CAKE__SETTINGS_REASON_TEXT]);
+
 /* Ends the writes and the calls of `changed`. Later calls return CAKE_ECLOSED. The settings may be NULL. */
 void cake__cluster_settings_stop(cake__cluster_settings_t *settings);
 /* Frees the stopped settings, which may be NULL. Call this function before the store closes. */

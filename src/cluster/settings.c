@@ -273,6 +273,23 @@ int cake__cluster_settings_write(cake__cluster_settings_t *settings, cake__setti
     return err;
 }
 
+static bool is_same_value(const char *a, const char *b)
+{
+    return a == NULL || b == NULL ? a == b : strcmp(a, b) == 0;
+}
+
+/* An interrupted change can still commit, and its repetition must not lose against it. */
+bool cake__setting_is_contested(const char *name, const char *seen, const char *current, const char *wanted,
+                                char why[CAKE__SETTINGS_REASON_TEXT])
+{
+    if (is_same_value(current, seen) || is_same_value(current, wanted))
+        return false;
+    (void)snprintf(
+        why, CAKE__SETTINGS_REASON_TEXT,
+        "another client has just changed %s, so this change was not made; see its value with: datacake config", name);
+    return true;
+}
+
 /* ---- Opening and closing ----------------------------------------------------------------------------------------- */
 
 static int open_on_loop(void *arg)

@@ -204,6 +204,17 @@ static void an_old_node_prevents_writes(void **state)
     assert_non_null(strstr(why, "node 3"));
 }
 
+static void only_a_third_value_contests_a_change(void **state)
+{
+    char why[CAKE__SETTINGS_REASON_TEXT];
+    assert_false(cake__setting_is_contested("name", NULL, NULL, "2", why));
+    assert_false(cake__setting_is_contested("name", "1", "2", "2", why));
+    assert_false(cake__setting_is_contested("name", "1", NULL, NULL, why));
+    assert_true(cake__setting_is_contested("name", NULL, "", "2", why));
+    assert_true(cake__setting_is_contested("name", "1", NULL, "2", why));
+    assert_non_null(strstr(why, "has just changed name"));
+}
+
 /* ---- Requests to servers ----------------------------------------------------------------------------------------- */
 
 /* A responder plays the service of a server. It replies after a delay, and may be cut off by the request. */
@@ -293,6 +304,7 @@ int main(void)
         TEST(a_rescued_register_gets_the_newest_copy_back),
         TEST(a_node_that_stops_reports_no_conflict),
         TEST(an_old_node_prevents_writes),
+        cmocka_unit_test(only_a_third_value_contests_a_change),
         TEST(a_refusal_after_a_lost_request_leaves_the_outcome_unknown),
         TEST(another_server_completes_a_lost_request),
         TEST(a_refusal_after_a_stopping_server_is_certain),

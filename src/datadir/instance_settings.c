@@ -18,28 +18,6 @@ static int read_stored(const cake__instance_t *instance, cake__owned_settings_t 
     return cake__cluster_settings_read(instance->follower.replica, cake__owned_settings_set, stored);
 }
 
-static int append_text(const char *const *columns, void *buffer)
-{
-    const char *text = columns[0] != NULL ? columns[0] : "";
-    cake__put_bytes(buffer, text, strlen(text));
-    return ((cake__buf_t *)buffer)->err;
-}
-
-/* Appends the result of a query on the stored values, and frees the query, which is NULL without memory. */
-static int evaluate(char *query, const cake__owned_settings_t *stored, cake__buf_t *out)
-{
-    const int err =
-        query == NULL ? CAKE_ENOMEM : cake__json_query(query, cake__buf_slice(&stored->body), append_text, out);
-    sqlite3_free(query);
-    return err;
-}
-
-/* Appends nothing if the cluster stores no value. */
-static int find_value(const cake__owned_settings_t *stored, const char *name, cake__buf_t *out)
-{
-    return evaluate(sqlite3_mprintf("SELECT value FROM json_each(?1) WHERE key = %Q", name), stored, out);
-}
-
 /* ---- Listing ----------------------------------------------------------------------------------------------------- */
 
 /* Each setting is a flag byte, its name and its value. Both strings end with a zero byte. */
@@ -159,32 +137,48 @@ int cake_instance_list_settings(cake_instance_t *parts, cake_setting_fn fn, void
 
 /* ---- Changing ---------------------------------------------------------------------------------------------------- */
 
-/* `first` receives the value that the first attempt has found. A later attempt must not overwrite another value. */
-static int attempt_change(const cake__instance_t *instance, const char *name, const char *value, unsigned attempt,
-                          cake__buf_t *first, char *why)
+/* One query finds the stored value of a setting, and computes the stored values after its change. */
+#define EDIT_QUERY "SELECT (SELECT value FROM json_each(?1) WHERE key = %Q), json_patch(?1, json_object(%Q, %Q))"
+
+typedef struct {
+    const char *name, *value;
+    char *why;
+    bool has_seen; /* An attempt has set `seen`, which is NULL if the cluster stored no value. */
+    char *seen;
+    cake__buf_t body; /* The current attempt writes these values. */
+} change_t;
+
+/* Receives the row of EDIT_QUERY. Returns CAKE_EBUSY if another client has changed the setting. */
+static int take_edit(const char *const *columns, void *arg)
+{
+    change_t *change = arg;
+    if (columns[1] == NULL)
+        return CAKE_ECORRUPT;
+    if (change->has_seen &&
+        cake__setting_is_contested(change->name, change->seen, columns[0], change->value, change->why))
+        return CAKE_EBUSY;
+    if (!change->has_seen && columns[0] != NULL && (change->seen = sqlite3_mprintf("%s", columns[0])) == NULL)
+        return CAKE_ENOMEM;
+    change->has_seen = true;
+    cake__buf_clear(&change->body);
+    cake__put_bytes(&change->body, columns[1], strlen(columns[1]));
+    return change->body.err;
+}
+
+static int attempt_change(const cake__instance_t *instance, change_t *change)
 {
     cake__owned_settings_t stored = {0};
-    cake__buf_t current = {.alloc = first->alloc}, body = {.alloc = first->alloc};
-    int err = read_stored(instance, &stored);
+    char *query = sqlite3_mprintf(EDIT_QUERY, change->name, change->name, change->value);
+    int err = query == NULL ? CAKE_ENOMEM : read_stored(instance, &stored);
     if (err == 0)
-        err = find_value(&stored, name, attempt == 0 ? first : &current);
-    const cake_slice_t found = cake__buf_slice(&current);
-    if (err == 0 && attempt > 0 && !cake__slice_equal(found, cake__buf_slice(first)) &&
-        !cake__slice_equal(found, cake__slice_str(value != NULL ? value : ""))) {
-        (void)snprintf(why, CAKE__SETTINGS_REASON_TEXT,
-                       "another client has just changed %s, so this change was not made", name);
-        err = CAKE_EBUSY;
-    }
+        err = cake__json_query(query, cake__buf_slice(&stored.body), take_edit, change);
+    const bool is_unchanged = stored.revision == 0 && change->value == NULL;
+    const cake__settings_copy_t next = {stored.revision,
+                                        is_unchanged ? cake__slice("", 0) : cake__buf_slice(&change->body)};
     if (err == 0)
-        err = evaluate(sqlite3_mprintf("SELECT json_patch(?1, json_object(%Q, %Q))", name, value), &stored, &body);
-    const bool is_unchanged = stored.revision == 0 && value == NULL;
-    if (err == 0)
-        err = cake__cluster_settings_write(
-            instance->follower.replica,
-            (cake__settings_copy_t){stored.revision, is_unchanged ? cake__slice("", 0) : cake__buf_slice(&body)}, why);
+        err = cake__cluster_settings_write(instance->follower.replica, next, change->why);
     cake__buf_free(&stored.body);
-    cake__buf_free(&current);
-    cake__buf_free(&body);
+    sqlite3_free(query);
     return err;
 }
 
@@ -195,13 +189,14 @@ static int change_option(const cake__instance_t *instance, const cake__flag_t *f
         (void)snprintf(why, CAKE__SETTINGS_REASON_TEXT, "%s must be %s, not \"%.80s\"", flag->name, rule, value);
         return CAKE_EINVAL;
     }
-    cake__buf_t first = {.alloc = cake__alloc_or_default(NULL)};
+    change_t change = {flag->name, value, why, .body.alloc = cake__alloc_or_default(NULL)};
     int err = CAKE_ECONFLICT;
     for (unsigned attempt = 0; err == CAKE_ECONFLICT && attempt < ATTEMPTS_MAX; attempt++) {
         why[0] = '\0';
-        err = attempt_change(instance, flag->name, value, attempt, &first, why);
+        err = attempt_change(instance, &change);
     }
-    cake__buf_free(&first);
+    sqlite3_free(change.seen);
+    cake__buf_free(&change.body);
     return err == CAKE_EBUSY ? CAKE_ECONFLICT : err;
 }
 

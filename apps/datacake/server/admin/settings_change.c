@@ -325,12 +325,11 @@ static int write_values(const change_t *change)
     return err;
 }
 
-/* An interrupted command can still commit, and its repetition must not lose against it. */
-static bool is_wanted(const change_t *change, const json_t *current)
+/* Sealed passwords cannot be compared with the wanted password, so any other value is a concurrent change. */
+static bool is_contested(const change_t *change, const char *seen, const char *current)
 {
-    const char *text = json_string_value(current);
-    return change->setting->flag != NULL &&
-           (text == NULL || change->value == NULL ? text == change->value : strcmp(text, change->value) == 0);
+    const char *wanted = change->setting->flag != NULL ? change->value : seen;
+    return cake__setting_is_contested(stored_name(change), seen, current, wanted, change->why);
 }
 
 /* `expected` has the setting's value as the change last saw or wrote it, and is empty before the first attempt. Sets
@@ -344,12 +343,9 @@ static int attempt_change(change_t *change, json_t *expected, bool *must_repeat)
         return err;
     json_t *current = json_object_get(change->stored.values, stored_name(change));
     current = current != NULL ? current : json_null();
-    if (json_array_size(expected) > 0 && !json_equal(json_array_get(expected, 0), current) &&
-        !is_wanted(change, current))
-        return refuse(
-            change, CAKE_ECONFLICT,
-            "another client has just changed %s, so this change was not made; see its value with: datacake config",
-            stored_name(change));
+    if (json_array_size(expected) > 0 &&
+        is_contested(change, json_string_value(json_array_get(expected, 0)), json_string_value(current)))
+        return CAKE_ECONFLICT;
     json_array_clear(expected);
     err = json_array_append(expected, current) == 0 ? edit_values(change) : CAKE_ENOMEM;
     if (err == 0)
