@@ -1,12 +1,11 @@
 """The settings that the cluster stores, with the functions of datacake/instance.h."""
-import concurrent.futures
 import dataclasses
 from typing import Any
 
 from . import _c
 from ._c import ffi, lib
 from ._runtime import Runtime, through
-from ._waiting import delivery
+from ._waiting import on_own_thread
 
 
 @dataclasses.dataclass(frozen=True)
@@ -48,8 +47,4 @@ async def change_setting(runtime: Runtime, name: str, value: str | None) -> None
         _c.check(err, _c.text(outcome.message))
 
     runtime.check_may_wait()
-    executor = concurrent.futures.ThreadPoolExecutor(1, "datacake-settings")
-    future = executor.submit(change)
-    executor.shutdown(wait=False)
-    await delivery(future.add_done_callback)
-    future.result()
+    await on_own_thread(change)

@@ -103,15 +103,18 @@ async def briefly(work: Callable[[], T]) -> T:
     return work() if is_blocking.get() else await asyncio.to_thread(work)
 
 
-async def to_completion(work: Callable[[], None]) -> None:
-    """Run `work` even if the caller is canceled. `briefly` would drop work that is still in the executor's queue."""
-    if is_blocking.get():
-        return work()
+async def on_own_thread(work: Callable[[], None]) -> None:
+    """Run `work` on a new thread. A cancellation or Ctrl-C ends the wait, but the work continues."""
     executor = concurrent.futures.ThreadPoolExecutor(1)
     future = executor.submit(work)
     executor.shutdown(wait=False)
     await delivery(future.add_done_callback)
     future.result()
+
+
+async def to_completion(work: Callable[[], None]) -> None:
+    """Run `work` even if the caller is canceled. `briefly` would drop work that is still in the executor's queue."""
+    return work() if is_blocking.get() else await on_own_thread(work)
 
 
 class Deadline:

@@ -34,8 +34,10 @@ typedef struct letter {
 
 enum { CHANGE_PUT = -1, CHANGE_DELETE = -2, CHANGE_EXPIRED = -3, CHANGE_RESET = -4, CHANGE_SILENT = -5 };
 
-letter_t *letter_new(mailbox_t *mailbox, uint64_t route); /* the argument of the next five, which cannot fail then */
+/* Allocates the letter for the result of one call, or returns NULL without memory. */
+letter_t *letter_new(mailbox_t *mailbox, uint64_t route);
 void letter_free(letter_t *letter);
+/* These callbacks fill such a letter and post it. The letter exists before the call, so no result is ever lost. */
 void on_done(const cake_result_t *result, void *letter);
 void on_counted(const cake_result_t *result, int64_t value, void *letter);
 void on_agreed(const cake_register_result_t *result, void *letter);
