@@ -42,13 +42,8 @@ static int ask_settings(const args_t *args, const char *method, const char *path
                       client_url(client));
     else if (err != 0 || response.status != 200)
         status = client_fail(args, client, err, &response);
-    else if ((*root = json_loadb(response.body.data, response.body.len, 0, NULL)) == NULL)
-        status = fail(args, EXIT_OTHER, "the node's response is not valid JSON");
-    else if (args_has(args, "json"))
-        client_print(NULL, response.body.data, response.body.len);
-    response_free(&response);
     client_close(client);
-    return status;
+    return take_json(args, status, &response, args_has(args, "json"), root);
 }
 
 /* ---- Showing ----------------------------------------------------------------------------------------------------- */

@@ -5,36 +5,40 @@
 #include "client/client.h"
 #include "common/json_fields.h"
 
-/* Sends a request, and returns an exit status. *root receives the response. The caller frees *response. */
+/* Parses the response of a request whose exit status is 0, and frees the response. Returns an exit status. */
+static inline int take_json(const args_t *args, int status, response_t *response, bool is_printed, json_t **root)
+{
+    *root = status == 0 ? json_loadb(response->body.data, response->body.len, JSON_ALLOW_NUL, NULL) : NULL;
+    if (status == 0 && *root == NULL)
+        status = fail(args, EXIT_OTHER, "the node's response is not valid JSON");
+    if (status == 0 && is_printed)
+        client_print(NULL, response->body.data, response->body.len);
+    response_free(response);
+    return status;
+}
+
+/* Sends a request, and returns an exit status. *root receives the response. */
 static inline int exchange_json(const args_t *args, const char *method, const char *path, const text_t *body,
-                                response_t *response, json_t **root)
+                                bool is_printed, json_t **root)
 {
     text_t path_text = TEXT_INIT(0);
+    response_t response;
     text_add(&path_text, path);
-    const int status = client_ask(args, method, &path_text, body, NULL, NULL, response);
+    const int status = client_ask(args, method, &path_text, body, NULL, NULL, &response);
     text_free(&path_text);
-    *root = status == 0 ? json_loadb(response->body.data, response->body.len, JSON_ALLOW_NUL, NULL) : NULL;
-    return status == 0 && *root == NULL ? fail(args, EXIT_OTHER, "the node's response is not valid JSON") : status;
+    return take_json(args, status, &response, is_printed, root);
 }
 
 /* Sends a request without a body, and returns an exit status. *root receives the response, which is not printed. */
 static inline int fetch_json(const args_t *args, const char *method, const char *path, json_t **root)
 {
-    response_t response;
-    const int status = exchange_json(args, method, path, NULL, &response, root);
-    response_free(&response);
-    return status;
+    return exchange_json(args, method, path, NULL, false, root);
 }
 
 /* Works like fetch_json, but sends a body, and --json prints the response. */
 static inline int ask_with(const args_t *args, const char *method, const char *path, const text_t *body, json_t **root)
 {
-    response_t response;
-    const int status = exchange_json(args, method, path, body, &response, root);
-    if (status == 0 && args_has(args, "json"))
-        client_print(NULL, response.body.data, response.body.len);
-    response_free(&response);
-    return status;
+    return exchange_json(args, method, path, body, args_has(args, "json"), root);
 }
 
 static inline int ask(const args_t *args, const char *method, const char *path, json_t **root)

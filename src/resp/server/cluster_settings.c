@@ -67,10 +67,10 @@ bool cake__is_cluster_setting(const cake__resp_server_t *server, cake_slice_t na
     return find_name(server, name) != NULL;
 }
 
-static void reply_refusal(cake__resp_call_t *call, const char *reason)
+void cake__config_refuse(cake__resp_call_t *call, cake_slice_t name, const char *reason)
 {
     cake__reply_error(&call->reply, "ERR CONFIG SET failed (possibly related to argument '%.*s') - %s",
-                      CAKE__QUOTED(call->argv[2]), reason);
+                      CAKE__QUOTED(name), reason);
 }
 
 /* As in a redis.conf, a size is rounded up to whole MiB. */
@@ -82,7 +82,7 @@ static void start_change(cake__resp_call_t *call)
     char mib[CAKE__INTEGER_TEXT], author[80];
     uint64_t bytes = 0;
     if (is_value_limit(call->argv[2]) && !cake__parse_size(value, &bytes)) {
-        reply_refusal(call, "argument must be a memory value");
+        cake__config_refuse(call, call->argv[2], "argument must be a memory value");
         return;
     }
     if (is_value_limit(call->argv[2]))
@@ -107,6 +107,6 @@ void cake__cluster_setting_change(cake__resp_call_t *call)
     else if (err == CAKE_EUNCERTAIN)
         cake__reply_error(&call->reply, "UNCERTAIN %s", why);
     else
-        reply_refusal(call, why);
+        cake__config_refuse(call, call->argv[2], why);
     cake__query_end(client);
 }

@@ -14,6 +14,8 @@ typedef struct cake__cluster_setting {
 bool cake__cluster_setting_next(const cake__resp_server_t *server, cake__cluster_setting_t *setting);
 /* Returns whether CONFIG SET changes a cluster setting with this name, which may be in any case. */
 bool cake__is_cluster_setting(const cake__resp_server_t *server, cake_slice_t name);
+/* Replies with the error of Redis for a CONFIG SET that cannot change the setting with this name. */
+void cake__config_refuse(cake__resp_call_t *call, cake_slice_t name, const char *reason);
 /* Runs CONFIG SET with one such setting. The command runs once to start the change, and again to reply. */
 void cake__cluster_setting_change(cake__resp_call_t *call);
 

@@ -146,8 +146,7 @@ static bool check_changes(cake__resp_call_t *call)
         for (size_t k = 2; k < i && k <= 2 * (size_t)CAKE__REDIS_SETTINGS_MAX; k += 2)
             problem = cake__slice_equal(call->argv[k], call->argv[i]) ? "duplicate parameter" : problem;
         if (problem != NULL) {
-            cake__reply_error(&call->reply, "ERR CONFIG SET failed (possibly related to argument '%.*s') - %s",
-                              CAKE__QUOTED(call->argv[i]), problem);
+            cake__config_refuse(call, call->argv[i], problem);
             return false;
         }
     }

@@ -1,5 +1,6 @@
 #include "server/admin/settings_service.h"
 
+#include "common/threads.h"
 #include "server/admin/settings.h"
 
 #include <stdio.h>
@@ -52,7 +53,6 @@ static void serve_change(cake_rpc_call_t *call, void *arg)
 {
     http_t *http = arg;
     char why[ARGS_MESSAGE_MAX];
-    pthread_t thread;
     if (!http_enter(http)) {
         reply(call, CAKE_ECLOSED, "");
         return;
@@ -61,13 +61,11 @@ static void serve_change(cake_rpc_call_t *call, void *arg)
         job_t *job = malloc(sizeof *job);
         if (job != NULL)
             *job = (job_t){http, call};
-        if (job != NULL && pthread_create(&thread, NULL, run_job, job) == 0) {
-            (void)pthread_detach(thread);
+        if (job != NULL && thread_start_detached(run_job, job))
             return;
-        }
         free(job);
         settings_end_job(http);
-        (void)snprintf(why, sizeof why, "the server lacks the memory or a thread for the request; try again later");
+        (void)snprintf(why, sizeof why, JOB_LACKS_THREAD);
     }
     reply(call, CAKE_EBUSY, why);
     http_leave(http);

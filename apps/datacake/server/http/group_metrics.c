@@ -1,6 +1,7 @@
 /* group_metrics.c collects and prints the metrics that group_metrics.h describes. */
 #include "server/http/group_metrics.h"
 
+#include "common/threads.h"
 #include "server/metrics/exposition.h"
 
 #include <stdio.h>
@@ -96,15 +97,12 @@ static bool has_group_hosts(cake_node_t *node)
 void group_metrics_tick(http_t *http)
 {
     const uint64_t now_ms = monotonic_ms();
-    pthread_t thread;
     if (now_ms < http->groups_next_ms || atomic_load(&http->is_collecting_groups) || !http_enter(http))
         return;
     http->groups_next_ms = now_ms + COLLECT_EVERY_MS;
     atomic_store(&http->is_collecting_groups, true);
-    if (has_group_hosts(http->options.node) && pthread_create(&thread, NULL, run_collection, http) == 0) {
-        pthread_detach(thread);
+    if (has_group_hosts(http->options.node) && thread_start_detached(run_collection, http))
         return;
-    }
     replace_hosts(http, TEXT_INIT(0));
     atomic_store(&http->is_collecting_groups, false);
     http_leave(http);

@@ -1,6 +1,7 @@
 /* http/jobs.c: what an operator asks of the whole cluster: to compare itself now, to forget a node that is gone. */
 #include "server/http/request.h"
 
+#include "common/threads.h"
 #include "command.h"
 
 #include <stdio.h>
@@ -11,22 +12,15 @@
 bool job_start(request_t *request, void *(*run)(void *request))
 {
     http_t *http = request->http;
-    pthread_t thread;
-    pthread_attr_t detached;
     request_suspend(request);
     atomic_fetch_add(&http->inside, 1);
-    pthread_attr_init(&detached);
-    pthread_attr_setdetachstate(&detached, PTHREAD_CREATE_DETACHED);
-    int failed = pthread_create(&thread, &detached, run, request);
-    pthread_attr_destroy(&detached);
-    if (failed != 0) {
-        http_leave(http);
-        request->answer.err = CAKE_EBUSY;
-        snprintf(request->answer.message, sizeof request->answer.message,
-                 "this node lacks the memory or a thread for the request; try again later");
-        request_resume(request);
-    }
-    return failed == 0;
+    if (thread_start_detached(run, request))
+        return true;
+    http_leave(http);
+    request->answer.err = CAKE_EBUSY;
+    snprintf(request->answer.message, sizeof request->answer.message, JOB_LACKS_THREAD);
+    request_resume(request);
+    return false;
 }
 
 static void end_job(http_t *http)

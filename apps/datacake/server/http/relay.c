@@ -1,6 +1,7 @@
 /* http/relay.c implements relay.h. A relayed request has a thread on each of the two nodes. */
 #include "server/http/relay.h"
 
+#include "common/threads.h"
 #include "common/addressee.h"
 #include "common/json_fields.h"
 
@@ -252,14 +253,11 @@ static void on_request(cake_rpc_call_t *call, void *arg)
         (void)cake_rpc_fail(call, CAKE_EBUSY, NULL);
         return;
     }
-    pthread_t thread;
     relayed_t *relayed = malloc(sizeof *relayed);
     if (relayed != NULL)
         *relayed = (relayed_t){.http = http, .call = call};
-    if (relayed != NULL && pthread_create(&thread, NULL, serve_request, relayed) == 0) {
-        pthread_detach(thread);
+    if (relayed != NULL && thread_start_detached(serve_request, relayed))
         return;
-    }
     free(relayed);
     atomic_fetch_sub(&http->relay_count, 1);
     (void)cake_rpc_fail(call, CAKE_ENOMEM, NULL);

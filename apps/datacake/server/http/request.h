@@ -387,6 +387,7 @@ httpd_next_t info_keyspaces(request_t *request);
 httpd_next_t info_members(request_t *request);
 httpd_next_t info_status(request_t *request);
 httpd_next_t info_health(request_t *request);
+#define JOB_LACKS_THREAD "this node lacks the memory or a thread for the request; try again later"
 /* Suspends the request, and gives it a thread of its own, which has to call http_leave and then to resume it. False:
  * there is none, and finish runs again, with an error. */
 bool job_start(request_t *request, void *(*run)(void *request));
