@@ -33,8 +33,9 @@ typedef struct cake__settings_copy {
 /* The body is valid only during the call. The result of this function becomes the result of its caller. */
 typedef int (*cake__settings_copy_fn)(cake__settings_copy_t copy, void *arg);
 
-/* Requests the settings of the node at the end of a channel, for a node that has not started yet. */
-int cake__cluster_settings_fetch(cake_channel_t *channel, cake__settings_copy_fn fn, void *arg);
+/* Requests the settings of the node at the end of a channel, for a node that has not started yet. Unless `uuid` is
+ * NULL, the call fails if that node belongs to a cluster with another UUID. No other call may use the channel. */
+int cake__cluster_settings_fetch(cake_channel_t *channel, const char *uuid, cake__settings_copy_fn fn, void *arg);
 
 /* Reads the settings from the backend of a voter's registers, which no node has opened. Returns the result of fn,
  * CAKE_ENOTFOUND, CAKE_EUNAVAILABLE if the node was no voter, or an error of the backend. */
@@ -58,13 +59,35 @@ int cake__cluster_settings_confirm(cake__cluster_settings_t *settings, uint64_t 
 int cake__cluster_settings_write(cake__cluster_settings_t *settings, cake__settings_copy_t next,
                                  char why[CAKE__CLUSTER_SETTINGS_WHY_TEXT]);
 
+/* Checks that no node is too old for a write. Returns 0, CAKE_ECLOSED, or CAKE_EVERSION with the reason. */
+int cake__cluster_settings_check_versions(cake__cluster_settings_t *settings,
+                                          char why[CAKE__CLUSTER_SETTINGS_WHY_TEXT]);
+
+/* A change starts again after CAKE_ECONFLICT, but must not overwrite a concurrent change of the same setting. Returns
+ * true, with the reason, if the `current` value is neither the one that the change has `seen` nor the `wanted` one.
+ * NULL stands for no value. */
+bool cake__setting_is_contested(const char *name, const char *seen, const char *current, const char *wanted,
+                                char why[CAKE__SETTINGS_REASON_TEXT]);
+
 /* Ends the writes and the calls of `changed`. Later calls return CAKE_ECLOSED. The settings may be NULL. */
 void cake__cluster_settings_stop(cake__cluster_settings_t *settings);
 /* Frees the stopped settings, which may be NULL. Call this function before the store closes. */
 void cake__cluster_settings_free(cake__cluster_settings_t *settings);
 
+/* A program or a Redis client sends this request to a server (settings_request.h). */
+typedef struct cake__settings_request {
+    const char *author; /* The log names this client. */
+    const char *name;
+    const char *value; /* The value ends with a zero byte, and may contain others. NULL unsets the setting. */
+    size_t value_len;
+} cake__settings_request_t;
+
+/* Decodes a request. Its strings point into `text`, which has `size` bytes and may hold a password afterward. Returns
+ * 0, CAKE_EPARSE, or CAKE_ETOOBIG unless the body is shorter than `size`. Any thread may call this function. */
+int cake__settings_read_request(cake_slice_t body, char *text, size_t size, cake__settings_request_t *out);
+
 /* Lets a server set a setting, or unset it if `value` is NULL. Sets *has_server, and does nothing if no server is up.
- * After an error, `why` may have the reason. */
+ * The call ends within a minute, however many servers it tries. After an error, `why` may have the reason. */
 int cake__cluster_settings_ask_servers(cake_store_t *store, const char *name, const char *value, bool *has_server,
                                        char why[CAKE__SETTINGS_REASON_TEXT]);
 

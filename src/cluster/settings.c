@@ -5,6 +5,7 @@
 #include "group/group.h"
 #include "register/archive.h"
 #include "register/voters.h"
+#include "rpc/rpc.h"
 #include "store/store.h"
 #include "store/value_limit.h"
 
@@ -130,11 +131,15 @@ static const cake__config_kind_t settings_kind = {
 
 /* ---- Reading ----------------------------------------------------------------------------------------------------- */
 
-int cake__cluster_settings_fetch(cake_channel_t *channel, cake__settings_copy_fn fn, void *arg)
+int cake__cluster_settings_fetch(cake_channel_t *channel, const char *uuid, cake__settings_copy_fn fn, void *arg)
 {
     cake__buf_t bytes = {.alloc = cake__alloc_or_default(NULL)};
     cake__settings_copy_t copy;
+    cake__rpc_fence_t fence = {0};
+    cake__rpc_fence_set(&fence, uuid);
+    cake__channel_set_fence(channel, &fence);
     int err = cake__config_fetch(&settings_kind, channel, &bytes);
+    cake__channel_set_fence(channel, NULL);
     if (err == 0)
         err = decode_copy(cake__buf_slice(&bytes), &copy);
     if (err == 0)
@@ -227,6 +232,28 @@ static const char *describe_error(int err)
     }
 }
 
+static void describe_old_node(const char *lacking, char why[CAKE__CLUSTER_SETTINGS_WHY_TEXT])
+{
+    (void)snprintf(why, CAKE__CLUSTER_SETTINGS_WHY_TEXT, "settings cannot change yet, because %s", lacking);
+}
+
+static int check_versions_on_loop(void *arg)
+{
+    const settings_call_t *call = arg;
+    char lacking[CAKE__STORE_LACKING_TEXT];
+    if (call->settings->config.is_closed)
+        return CAKE_ECLOSED;
+    if (!cake__store_lacks(call->settings->config.store, CAKE__FEATURE_SETTINGS, lacking))
+        return 0;
+    describe_old_node(lacking, call->arg);
+    return CAKE_EVERSION;
+}
+
+int cake__cluster_settings_check_versions(cake__cluster_settings_t *settings, char why[CAKE__CLUSTER_SETTINGS_WHY_TEXT])
+{
+    return cake__run_on_loop(settings->config.env, check_versions_on_loop, &(settings_call_t){settings, .arg = why});
+}
+
 int cake__cluster_settings_write(cake__cluster_settings_t *settings, cake__settings_copy_t next,
                                  char why[CAKE__CLUSTER_SETTINGS_WHY_TEXT])
 {
@@ -240,10 +267,27 @@ int cake__cluster_settings_write(cake__cluster_settings_t *settings, cake__setti
                        "node",
                        write->config.unconfirmed_by);
     else if (err == CAKE_EVERSION && write->lacking[0] != '\0')
-        (void)snprintf(why, CAKE__CLUSTER_SETTINGS_WHY_TEXT, "settings cannot change yet, because %s", write->lacking);
+        describe_old_node(write->lacking, why);
     else
         (void)snprintf(why, CAKE__CLUSTER_SETTINGS_WHY_TEXT, "%s", describe_error(err));
     return err;
+}
+
+static bool is_same_value(const char *a, const char *b)
+{
+    return a == NULL || b == NULL ? a == b : strcmp(a, b) == 0;
+}
+
+/* An interrupted change can still commit, and its repetition must not lose against it. */
+bool cake__setting_is_contested(const char *name, const char *seen, const char *current, const char *wanted,
+                                char why[CAKE__SETTINGS_REASON_TEXT])
+{
+    if (is_same_value(current, seen) || is_same_value(current, wanted))
+        return false;
+    (void)snprintf(
+        why, CAKE__SETTINGS_REASON_TEXT,
+        "another client has just changed %s, so this change was not made; see its value with: datacake config", name);
+    return true;
 }
 
 /* ---- Opening and closing ----------------------------------------------------------------------------------------- */

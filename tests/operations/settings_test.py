@@ -4,6 +4,7 @@ import contextlib
 import json
 import pathlib
 import re
+import shutil
 import sys
 import threading
 
@@ -125,8 +126,26 @@ def test_config_reads_and_changes_the_cluster_settings(cluster: Cluster) -> None
         assert change(second, "get", "replace-after") == "30\n" and change(second, "get", "maxmemory") == "0\n"
         first.wait_log("the Redis user default has set the setting replace-after")
 
-        assert client("CONFIG", "REWRITE") == client("CONFIG", "SET", "slowlog-max-len", 5) == b"OK"
-        assert "slowlog-max-len lasts only until" in str(client("CONFIG", "REWRITE"))
+        assert client("CONFIG", "REWRITE") == b"OK"
+
+
+def test_config_rewrite_fails_only_while_a_restart_would_lose_a_value(cluster: Cluster) -> None:
+    with Redis(cluster, "a") as node:
+        node.on_port("--redis-db", "1=data", "--slowlog-max-len", "7").wait_ready()
+        client, other = Client(node.port), Client(node.port)
+        assert client("SELECT", 1) == b"OK"
+        changes = {"slowlog-max-len": 5, "notify-keyspace-events": "KEA", "maxmemory-clients": "77mb",
+                   "client-output-buffer-limit": "pubsub 1mb 1mb 1", "lua-time-limit": 900}
+        configured = {name: client("CONFIG", "GET", name)[1] for name in changes}
+        for name, value in changes.items():
+            assert client("CONFIG", "SET", name, value, "timeout", 1000) == b"OK"
+            assert client("CONFIG", "SET", "timeout", 0) == b"OK"
+            assert f"{name} lasts only until" in str(other("CONFIG", "REWRITE"))
+            assert client("CONFIG", "SET", name, configured[name]) == b"OK"
+            assert other("CONFIG", "REWRITE") == b"OK"
+        assert client("CONFIG", "SET", "busy-reply-threshold", 900) == b"OK"
+        change(node, "set", "redis-script-timeout-ms", "800")  # The stored value replaces the local change.
+        assert client("CONFIG", "REWRITE") == b"OK"
 
 
 def test_a_node_starts_with_a_value_that_it_could_not_refuse(cluster: Cluster) -> None:
@@ -345,6 +364,46 @@ def test_nodes_start_with_the_stored_settings(cluster: Cluster) -> None:
     (second.dir / "data/settings").unlink()
     second.start(wait=False)
     wait_for("a copy", lambda: second.run("config", "get", "redis-strong").out == b"lock: job:\n")
+
+
+def test_a_node_with_data_but_without_settings_asks_its_seeds(cluster: Cluster) -> None:
+    first, second, _ = nodes = cluster.of(3, *REDIS, "--redis-db", "1=data", "--drain-s", "0")
+    wait_for_all(nodes, safe_to_stop=True)
+    change(first, "set", "db.1", "consistent")
+    data, backup = second.dir / "data", cluster.dir / "backup"
+
+    def set_key(node):
+        client = Client(node)
+        return client("SELECT", 1) == client("SET", "key", 1) == b"OK"
+
+    def restore():
+        assert run_program(cluster.program, "backup", "--data-dir", data, backup).status == 0
+        shutil.rmtree(data)
+        assert run_program(cluster.program, "restore", "--data-dir", data, backup).status == 0
+
+    for lose_settings in (data / "settings").unlink, restore:
+        wait_for("database 1", lambda: all(map(set_key, nodes)))
+        wait_for_all(nodes, safe_to_stop=True)
+        second.stop()
+        lose_settings()
+        second.start()  # The node would refuse its flags, which give a consistent database another mode.
+    wait_for("database 1", lambda: set_key(second))
+
+
+def test_a_node_with_data_ignores_the_settings_of_another_cluster(cluster: Cluster) -> None:
+    node = cluster.add("--drain-s", "0")
+    wait_for("a voter", lambda: node.ask("PUT", "/registers/names/key", "1").status == 200)
+    node.stop()
+    stranger = cluster.add("--drain-s", "0")
+    wait_for("a voter", lambda: stranger.ask("PUT", "/registers/names/key", "1").status == 200)
+    change(stranger, "set", "backup-keep", "3")
+    node.start(wait=False)
+    assert wait_for("the value", lambda: node.run("config", "get", "backup-keep").out) == b"7\n"
+
+
+def test_a_wrong_mode_of_the_voters_points_to_the_help(cluster: Cluster) -> None:
+    refused(run_program(cluster.program, "serve", "--node-id", "1", "--storage", "memory", "--check", "--acceptors",
+                        "some"), 2, 'must be auto or manual, not "some"; see: datacake help acceptors')
 
 
 if __name__ == "__main__":

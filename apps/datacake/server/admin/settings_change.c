@@ -173,11 +173,10 @@ json_t *settings_serve_check(http_t *http, const json_t *body)
     return json_pack("{s:I,s:s*}", "revision", (json_int_t)revision, "problem", is_fit ? NULL : problem);
 }
 
-/* A server publishes the first name from its start on, and older versions publish the second name. */
+/* Every server publishes this name from its start on. A server of version 0.4.0 does not, and passes for a program. */
 static bool is_program(cake_node_t *node, uint16_t node_id)
 {
-    return cake_node_published(node, node_id, CAKE__SETTINGS_SERVER, NULL, &(size_t){0}) == CAKE_ENOTFOUND &&
-           cake_node_published(node, node_id, "http", NULL, &(size_t){0}) == CAKE_ENOTFOUND;
+    return cake_node_published(node, node_id, CAKE__SETTINGS_SERVER, NULL, &(size_t){0}) == CAKE_ENOTFOUND;
 }
 
 /* Names the mode of a value as cake__redis_published_mode does. */
@@ -202,13 +201,16 @@ static int judge_program(const change_t *change, uint16_t node_id)
     else
         (void)cluster_setting_read(change->setting, options->settings->flags, &value);
     const bool differs = served != NULL && value.len > 0 && strcmp(served, name_mode(value.data)) != 0;
-    const int err = value.failed ? CAKE_ENOMEM : 0;
+    int err = value.failed ? CAKE_ENOMEM : 0;
     text_free(&value);
-    return !differs ? err
-                    : refuse(change, CAKE_ECONFLICT,
-                             "node %u is a program whose options give database %u the mode %s, so nothing has changed; "
-                             "first restart that program with the new mode, or without that database",
-                             node_id, db, served);
+    if (err == 0 && differs) /* The node may be an old server, which needs an upgrade instead of other options. */
+        err = cake__cluster_settings_check_versions(options->settings->replica, change->why);
+    if (err != 0 || !differs)
+        return err;
+    return refuse(change, CAKE_ECONFLICT,
+                  "node %u is a program whose options give database %u the mode %s, so nothing has changed; first "
+                  "restart that program with the new mode, or without that database",
+                  node_id, db, served);
 }
 
 /* Returns CAKE_EBUSY if the node may still pass. A node that misses the end of a rotation could not return. A node
@@ -323,12 +325,11 @@ static int write_values(const change_t *change)
     return err;
 }
 
-/* An interrupted command can still commit, and its repetition must not lose against it. */
-static bool is_wanted(const change_t *change, const json_t *current)
+/* Sealed passwords cannot be compared with the wanted password, so any other value is a concurrent change. */
+static bool is_contested(const change_t *change, const char *seen, const char *current)
 {
-    const char *text = json_string_value(current);
-    return change->setting->flag != NULL &&
-           (text == NULL || change->value == NULL ? text == change->value : strcmp(text, change->value) == 0);
+    const char *wanted = change->setting->flag != NULL ? change->value : seen;
+    return cake__setting_is_contested(stored_name(change), seen, current, wanted, change->why);
 }
 
 /* `expected` has the setting's value as the change last saw or wrote it, and is empty before the first attempt. Sets
@@ -342,12 +343,9 @@ static int attempt_change(change_t *change, json_t *expected, bool *must_repeat)
         return err;
     json_t *current = json_object_get(change->stored.values, stored_name(change));
     current = current != NULL ? current : json_null();
-    if (json_array_size(expected) > 0 && !json_equal(json_array_get(expected, 0), current) &&
-        !is_wanted(change, current))
-        return refuse(
-            change, CAKE_ECONFLICT,
-            "another client has just changed %s, so this change was not made; see its value with: datacake config",
-            stored_name(change));
+    if (json_array_size(expected) > 0 &&
+        is_contested(change, json_string_value(json_array_get(expected, 0)), json_string_value(current)))
+        return CAKE_ECONFLICT;
     json_array_clear(expected);
     err = json_array_append(expected, current) == 0 ? edit_values(change) : CAKE_ENOMEM;
     if (err == 0)

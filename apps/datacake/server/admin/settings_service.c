@@ -1,5 +1,6 @@
 #include "server/admin/settings_service.h"
 
+#include "common/threads.h"
 #include "server/admin/settings.h"
 
 #include <stdio.h>
@@ -13,19 +14,14 @@ typedef struct {
 
 static int change_requested(http_t *http, cake_slice_t body, char why[ARGS_MESSAGE_MAX])
 {
-    char text[REQUEST_MAX + 1] = "";
+    char text[REQUEST_MAX + 1];
+    cake__settings_request_t request;
     int64_t moved_keys;
-    if (body.len > REQUEST_MAX) {
+    int err = cake__settings_read_request(body, text, sizeof text, &request);
+    if (err == CAKE_ETOOBIG)
         (void)snprintf(why, ARGS_MESSAGE_MAX, "a value can have at most %u bytes", SETTING_VALUE_MAX);
-        return CAKE_ETOOBIG;
-    }
-    if (body.len == 0 || memchr(body.data, '\0', body.len) == NULL)
-        return CAKE_EPARSE;
-    memcpy(text, body.data, body.len);
-    const char *name = text + strlen(text) + 1, *end = text + body.len, *separator = name + strlen(name);
-    const setting_request_t request = {text, name, separator < end ? separator + 1 : NULL,
-                                       separator < end ? (size_t)(end - separator - 1) : 0};
-    const int err = settings_run_change(http, &request, &moved_keys, why);
+    if (err == 0)
+        err = settings_run_change(http, &request, &moved_keys, why);
     explicit_bzero(text, sizeof text);
     return err;
 }
@@ -57,7 +53,6 @@ static void serve_change(cake_rpc_call_t *call, void *arg)
 {
     http_t *http = arg;
     char why[ARGS_MESSAGE_MAX];
-    pthread_t thread;
     if (!http_enter(http)) {
         reply(call, CAKE_ECLOSED, "");
         return;
@@ -66,13 +61,11 @@ static void serve_change(cake_rpc_call_t *call, void *arg)
         job_t *job = malloc(sizeof *job);
         if (job != NULL)
             *job = (job_t){http, call};
-        if (job != NULL && pthread_create(&thread, NULL, run_job, job) == 0) {
-            (void)pthread_detach(thread);
+        if (job != NULL && thread_start_detached(run_job, job))
             return;
-        }
         free(job);
         settings_end_job(http);
-        (void)snprintf(why, sizeof why, "the server lacks the memory or a thread for the request; try again later");
+        (void)snprintf(why, sizeof why, JOB_LACKS_THREAD);
     }
     reply(call, CAKE_EBUSY, why);
     http_leave(http);
