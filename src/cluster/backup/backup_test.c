@@ -167,18 +167,34 @@ static void the_registers_name_the_groups_that_a_backup_omits(void **state)
     discard(&backup);
 }
 
+/* The group "g" loses its majority, and the only replica of the group "single" survives. */
 static void the_backup_of_a_server_omits_a_group_without_a_leader(void **state)
 {
+    const cake_group_options_t one_replica = {.size = sizeof one_replica, .replicas = 1};
     test_cluster_t test = {.voting.options.is_manual = true};
     test_backup_t backup = {0};
+    cake_group_t *single;
     test_open(&test, 4);
-    assert_int_equal(add_to(&test, 1, "stuck"), 1);
-    crash_node(&test, 2);
-    crash_node(&test, 3);
+    assert_int_equal(cake_group_open(test.nodes[1].groups, "single", "tally", &one_replica, &single), 0);
+    assert_int_equal(cake_group_submit(single, "add", 3, NULL), 0);
+    assert_int_equal(back_up(&test, 4, CAKE_BACKUP_REGISTERS, &backup), 0);
+    for (int id = 1; id <= 3; id++) {
+        if (stats_on(&test, id).replicas == 1) /* The node has only a replica of "g". */
+            crash_node(&test, id);
+    }
     wait_ms(&test, 30000);
     assert_int_equal(back_up(&test, 4, CAKE_BACKUP_GROUPS, &backup), CAKE_ENOTENOUGHNODES);
+    assert_non_null(strstr(backup.outcome.message, "\"g\", because it has no leader"));
+    disk_lose(&backup.wal);
+    disk_lose(&backup.snapshots);
+
     backup.may_omit = true;
     assert_int_equal(back_up(&test, 4, CAKE_BACKUP_GROUPS, &backup), 0);
+    assert_omitted(&backup, "g;");
+    crash_node(&test, 4);
+    assert_int_equal(restore(&test, 4, &backup), 0);
+    start_restored(&test, 4, &backup);
+    assert_int_equal(add_to(&test, 4, "single"), 2);
     test_close(&test);
     discard(&backup);
 }
