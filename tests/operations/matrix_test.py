@@ -4,6 +4,7 @@ Each row has a function, which returns whether the operation covers a kind of da
 cover the row Python."""
 # ctest: no-tsan: other tests run the threads of each operation
 import binascii
+import contextlib
 import functools
 import http.server
 import json
@@ -16,10 +17,11 @@ import tempfile
 import threading
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
-from groups.groups_command_test import running_hosts
+from groups.groups_command_test import count_commands, running_hosts
 from operations.migration_test import SERVER, Redis
-from operations.restore_part_test import create_sharded, encode, export, succeed
+from operations.restore_part_test import encode, export, succeed
 from processes import DATACAKE, ENVIRONMENT, PATIENCE_S, Node, main, refused, run, wait_for
+from support.browser import CHROMIUM, Chromium, Tab
 from support.cluster import Cluster, wait_for_all
 from support.consistent import REDIS
 from support.redis_client import Client
@@ -31,6 +33,8 @@ DATABASES = {"Sharded database": (0, "consistent,sharded"), "Consistent database
              "Keyspace": (2, "data,keyspace=books"), "Sharded keyspace": (3, "data,keyspace=orders"),
              "Registers": (4, "strong,keyspace=names")}
 SAVED = {f"key:{number}": "old" for number in range(12)}
+SHARD_COUNT = 4  # A fourth server receives a shard of the keyspace.
+NEW_SERVER, NEW_HOST, DRAINED = 7, 8, (3, 6)
 
 
 class Kind:
@@ -38,6 +42,7 @@ class Kind:
 
     def __init__(self, title, node, name, part, *flags):
         self.title, self.node, self.name, self.part, self.flags = title, node, name, part, flags
+        self.host = None  # This process submits the commands of a group.
 
     def put(self, values):
         lines = encode({"key": key, "value": value} for key, value in values.items())
@@ -59,6 +64,10 @@ def list_groups(node, prefix):
     return node.ask("GET", f"/groups?prefix={prefix}").json()["groups"]
 
 
+def list_shards(node):
+    return node.ask("GET", "/cluster/shards").json()
+
+
 # ---- Backups --------------------------------------------------------------------------------------------------------
 
 @functools.cache
@@ -77,7 +86,9 @@ def read_restored(backup, *kinds):
         cluster.nodes.append(node)
         succeed(run("restore", "--new-cluster", "--defer-shards", "--data-dir", node.dir / "data", backup))
         node.start()
-        if node.ask("GET", "/cluster/shards").json()["store"]["keyspaces"]:
+        if list_shards(node)["paused"]:
+            succeed(node.run("shards", "--resume"))
+        if list_shards(node)["store"]["keyspaces"]:
             succeed(node.run("restore", "--shards", backup))
         return {kind.title for kind in kinds
                 if (kind.read(node) == SAVED if kind.part else list_groups(node, kind.name))}
@@ -148,15 +159,24 @@ def can_download_rdb(node):
 
 @functools.cache
 def migrate(node, *kinds):
-    """One migration replaces the keys of all kinds, after each has lost a key and has gained another."""
+    """One migration replaces the keys of all kinds, after each has lost a key and has gained another.
+
+    The modes other than `consistent` first refuse a source that has a stream."""
     with Redis(node.cluster, "source") as source:
+        command = ("migrate", source.url, "--replace", "--finish-when-idle=1")
         for kind in kinds:
             kind.delete("key:4")
             kind.put({"stale": "stale"})
-            assert source("SELECT", DATABASES[kind.title][0]) == b"OK"
+            number, mode = DATABASES[kind.title]
+            assert source("SELECT", number) == b"OK"
+            if not mode.startswith("consistent"):
+                assert source("XADD", "events", "1-1", "field", "value") == b"1-1"
+                result = node.run(*command)
+                assert result.status == 5 and "events" in result.err, (kind.title, result.err)
+                assert source("DEL", "events") == 1
             assert source("MSET", *(word for pair in SAVED.items() for word in pair)) == b"OK"
         wait_for("equal replicas", lambda: node.run("verify").status == 0)
-        succeed(node.run("migrate", source.url, "--replace", "--finish-when-idle=1"))
+        succeed(node.run(*command))
     wait_for("equal replicas", lambda: node.run("verify").status == 0)
 
 
@@ -173,51 +193,73 @@ def can_convert(kind, _):
     return all(f"new mode: {len(SAVED)}." in move for move in moves) and kind.read() == SAVED
 
 
+@contextlib.contextmanager
+def watching(node, *words):
+    """Yields a function that returns the next line of the command."""
+    with subprocess.Popen([DATACAKE, *words, f"--http=127.0.0.1:{node.http}"], stdout=subprocess.PIPE, bufsize=0,
+                          env=ENVIRONMENT) as watch:
+        def read_line():
+            assert select.select([watch.stdout], [], [], PATIENCE_S)[0], f"{words} has reported no change"
+            line = watch.stdout.readline()
+            assert line, f"{words} has exited"
+            return line
+        try:
+            yield read_line
+        finally:
+            watch.kill()
+
+
+def can_watch_group(kind):
+    """A watch of the group's name reports two documents with that name, but no command between the two."""
+    node = kind.node
+    refused(node.run("groups", kind.name, "--watch"), 2, "--watch")
+    succeed(node.run("put", kind.name, "first", "before"))
+    with watching(node, "watch", kind.name, "--after=", "--values") as read_line:
+        wait_for("the first document", lambda: b'"before"' in read_line())
+        assert count_commands(kind.host, kind.name, submit=1) > 0
+        succeed(node.run("put", kind.name, "second", "after"))
+        return b'"after"' not in wait_for("a change", lambda: b'"key"' in (line := read_line()) and line)
+
+
 def can_watch(kind, _):
     node = kind.node
     if kind.part is None:
-        return "watch" in succeed(run("help", "groups"))
+        return can_watch_group(kind)
     if "--db" in kind.part:
         client, channel = Client(node), f"__keyspace@{kind.part[1]}__:key:5".encode()
         assert client("SUBSCRIBE", channel) == [b"subscribe", channel, 1]
         kind.put({"key:5": "old"})
         return client.read() == [b"message", channel, b"set"]
     words = ("register", "watch", kind.name, "key:5") if kind.flags else ("watch", kind.name, "--after=", "--values")
-    with subprocess.Popen([DATACAKE, *words, f"--http=127.0.0.1:{node.http}"], stdout=subprocess.PIPE, bufsize=0,
-                          env=ENVIRONMENT) as watch:
-        try:
-            return wait_for("a change", lambda: select.select([watch.stdout], [], [], PATIENCE_S)[0]
-                            and b'"old"' in watch.stdout.readline())
-        finally:
-            watch.kill()
+    with watching(node, *words) as read_line:
+        wait_for("the current value", lambda: b'"old"' in read_line())
+        kind.put({"key:5": "watched"})
+        has_change = wait_for("the change", lambda: b'"watched"' in read_line())
+    kind.put({"key:5": "old"})
+    return has_change
 
 
 @functools.cache
-def add_node(cluster):
-    cluster.nodes.append(Node(cluster, 7, *FLAGS))
-    cluster.nodes[-1].start(wait=False)
-    wait_for_all(cluster.nodes)
-    return cluster.nodes[-1]
+def list_web_ui_kinds(node, *kinds):
+    """Opens the list of the groups and the value of one key of each kind, and returns the kinds that have appeared."""
+    shown = []
+    with Chromium() as chromium, Tab(chromium) as browser:
+        for kind in kinds:
+            if kind.part is None:
+                browser.open(node.http, "groups")
+                browser.see(kind.name, "td strong")
+            else:
+                source = f"keyspace:{kind.name}" if "--keyspace" in kind.part else f"db:{DATABASES[kind.title][0]}"
+                browser.open(node.http, f"keys?source={source}")
+                browser.wait(f"all('[name=source]')[0].value === '{source}'")
+                browser.click("key:7")
+                browser.see("old", ".value")
+            shown.append(kind)
+    return shown
 
 
-def can_resize(kind, _):
-    """A new node serves the data. The tests of each kind check how its replicas move."""
-    added = add_node(kind.node.cluster)
-    if kind.part is None:
-        return wait_for("the group", lambda: list_groups(added, kind.name))
-    if "--keyspace" in kind.part:
-        assert kind.node.run("keyspace", "create", kind.name, "--shards=6", "--replicas=2").status != 0
-    return kind.read(added) == kind.read() != {}
-
-
-def is_in_web_ui(kind, _):
-    """The web UI builds its lists from these responses. Other tests run its scripts."""
-    assert b"<html" in kind.node.ask("GET", "/").body
-    if kind.part is None:
-        return list_groups(kind.node, kind.name)
-    if kind.flags:
-        return b'"key:5"' in kind.node.ask("GET", f"/registers/{kind.name}").body
-    return f'"{kind.name}"'.encode() in kind.node.ask("GET", "/session" if "--db" in kind.part else "/kv").body
+def is_in_web_ui(kind, kinds):
+    return kind in list_web_ui_kinds(kind.node, *kinds)
 
 
 @functools.cache
@@ -229,7 +271,7 @@ def verify(node):
 def can_verify(kind, _):
     if kind.title == "Sharded keyspace":
         reports = succeed(kind.node.run("verify", "--json")).splitlines()
-        return [json.loads(report)["shards"] for report in reports] == [3, 3, 3]
+        return [json.loads(report)["shards"] for report in reports] == [SHARD_COUNT] * len(kind.node.cluster.nodes)
     line = {"Consistent database": "consistent databases: equal checksums in 1 of 1 group",
             "Sharded database": r"sharded databases: equal checksums in (\d) of \1 shards",
             "Keyspace": "node 3 .*  equal",
@@ -238,12 +280,78 @@ def can_verify(kind, _):
     return re.search(f"(?m)^{line}$", verify(kind.node)) is not None
 
 
-def can_pause(kind, _):
-    """The simulator's tests and shards_test.py check which moves stop."""
-    paused = json.loads(succeed(kind.node.run("shards", "--pause", "--json")))
-    assert "The moves are paused. " in succeed(kind.node.cluster.nodes[1].run("shards"))
-    succeed(kind.node.run("shards", "--resume"))
-    return paused["all_data"] and "paused" not in succeed(kind.node.run("shards"))
+def find_holders(kind):
+    """Returns the nodes that lead the shards with keys, that have the replicas, or that vote."""
+    node = kind.node
+    if kind.title == "Sharded database":
+        return {shard["leader"] for shard in list_shards(node)["shards"] if shard["buckets"]}
+    if kind.title == "Sharded keyspace":
+        (keyspace,) = list_shards(node)["store"]["keyspaces"]
+        return {holder for shard in keyspace["shards"] for holder in shard["replicas"]}
+    if kind.title == "Registers":
+        return {voter["id"] for voter in node.status()["registers"]["acceptors"] if not voter.get("joining")}
+    if kind.title == "Keyspace":
+        return {server.id for server in node.cluster.nodes
+                if server.process and server.get(kind.name, "key:0").body == b"old"}
+    name = kind.name if kind.part is None else "datacake.redis"
+    return {member["id"] for group in list_groups(node, name) if group["name"] == name
+            for member in group["members"] if member["voter"]}
+
+
+def add_node_during_pause(node):
+    """The other rows run during the pause, which leaves time for any move that ignores it."""
+    assert json.loads(succeed(node.run("shards", "--pause", "--json")))["all_data"]
+    nodes = node.cluster.nodes
+    nodes.append(Node(node.cluster, NEW_SERVER, *FLAGS))
+    nodes[-1].start(wait=False)
+    wait_for_all(nodes)
+
+
+@functools.cache
+def resume(node, *kinds):
+    """Returns the holders of each kind at the end of the pause."""
+    wait_for("buckets that should move", lambda: list_shards(node)["misplaced_buckets"])
+    assert "The moves are paused. " in succeed(node.cluster.nodes[1].run("shards"))
+    holders = {kind: find_holders(kind) for kind in kinds}
+    succeed(node.run("shards", "--resume"))
+    assert "paused" not in succeed(node.run("shards"))
+    return holders
+
+
+def can_pause(kind, kinds):
+    """The new server gets its shards only after the pause.
+
+    A group moves for balance only out of a shared machine or data center, which these hosts cannot arrange. This cell
+    therefore checks only that the pause is stored for all data. src/cluster/domains_test.c checks the move itself."""
+    holders = resume(kind.node, *kinds)[kind]
+    if kind.part is not None:
+        wait_for("a move after the pause", lambda: NEW_SERVER in find_holders(kind))
+    return NEW_SERVER not in holders
+
+
+def read_state(kind, node):
+    return kind.read(node) if kind.part else count_commands(kind.host, kind.name)
+
+
+@functools.cache
+def drain(node, *kinds):
+    """Removes a server and a host, and returns the previous state of each kind."""
+    states = {kind: read_state(kind, node) for kind in kinds}
+    for node_id in DRAINED:
+        succeed(node.run("forget", str(node_id), "--drain"))
+    node.cluster.nodes[2].kill()
+    return states
+
+
+def can_resize(kind, kinds):
+    """The new nodes take over the data of the drained nodes. The registers may choose a host as a voter instead."""
+    node = kind.node
+    state = drain(node, *kinds)[kind]
+    wait_for(f"three nodes with the data of {kind.title}",
+             lambda: len(holders := find_holders(kind)) == 3 and holders.isdisjoint(DRAINED))
+    if reason := {"Keyspace": "keyspace copy", "Sharded keyspace": "exists with other numbers"}.get(kind.title):
+        refused(node.run("keyspace", "create", kind.name, "--shards=6", "--replicas=2"), 5, reason)
+    return state and read_state(kind, node.cluster.nodes[-1]) == state
 
 
 def can_drop(kind, kinds):
@@ -258,7 +366,7 @@ def can_drop(kind, kinds):
     assert kind.read(), "an earlier drop has deleted other data"
     succeed(node.run("drop", *(kind.part if "--db" in kind.part else (kind.name, *kind.flags))))
     assert not kind.read()
-    sharded = node.ask("GET", "/cluster/shards").json()["store"]["keyspaces"]
+    sharded = list_shards(node)["store"]["keyspaces"]
     return kind.name not in [keyspace["name"] for keyspace in sharded]
 
 
@@ -271,10 +379,12 @@ OPERATIONS = {"Convert": can_convert,
               "Import": can_export_and_import,
               "Verify": can_verify,
               "Watch": can_watch,
-              "Pause moves": can_pause,
               "Web UI": is_in_web_ui,
+              "Pause moves": can_pause,
               "Resize": can_resize,
               "Delete as a whole": can_drop}
+SKIPPED = {operation: name for operation, name, path in (("Migrate", "redis-server", SERVER),
+                                                         ("Web UI", "Chromium", CHROMIUM)) if path is None}
 
 
 def read_table():
@@ -290,7 +400,9 @@ def check_cells(untested, operations, *kinds):
         for kind in kinds:
             if cell := untested.pop((operation, kind.title), None):
                 assert re.fullmatch(r"Yes|Limited: .+|No(: .+)?", cell), cell
-                if operation != "Migrate" or SERVER is not None:
+                if operation in SKIPPED:
+                    print(f"skipped: {operation} for {kind.title}, because {SKIPPED[operation]} is not installed")
+                else:
                     assert bool(OPERATIONS[operation](kind, kinds)) != cell.startswith("No"), (operation, kind.title)
 
 
@@ -310,7 +422,8 @@ def test_the_table_of_operations_is_true(cluster):
         kind.put(SAVED)
     refused(node.run("export", "names"), 1, "has only registers", "--registers")
     assert can_download_rdb(node) and all(can_back_up_directory(kind, unsharded) for kind in unsharded)
-    create_sharded(node, "orders")
+    create = ("keyspace", "create", "orders", f"--shards={SHARD_COUNT}", "--replicas=1")
+    wait_for("the keyspace", lambda: node.run(*create).status == 0)
     keyspace.put(SAVED)
     assert not can_back_up_directory(keyspace, ())
     for kind in *unsharded, keyspace:
@@ -323,10 +436,13 @@ def test_the_table_of_operations_is_true(cluster):
     check_cells(untested, ["Convert", "Migrate"], *unsharded, database, keyspace)
     for name in "db.2", "db.3":  # The remaining rows use plain keyspaces.
         succeed(node.run("config", "unset", name))
-    with running_hosts(node, "hosts", (4, 5, 6), [groups.name]):
+    add_node_during_pause(node)
+    with running_hosts(node, "hosts", (4, 5, 6), [groups.name]) as hosts:
         wait_for("the group", lambda: [group["healthy"] for group in list_groups(node, groups.name)] == [True])
+        groups.host = hosts[0]
         refused(node.run("groups", "--backup", make_dir(node), "--node", "1"), 5, "use datacake backup")
-        check_cells(untested, OPERATIONS, *unsharded, database, keyspace, groups)
+        with running_hosts(node, "hosts", [NEW_HOST]):
+            check_cells(untested, OPERATIONS, *unsharded, database, keyspace, groups)
     assert not untested, untested
 
 
