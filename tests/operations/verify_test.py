@@ -18,7 +18,8 @@ class ScriptedNode(http.server.BaseHTTPRequestHandler):
     """Responds for two nodes. server.bodies has the responses by path, and node 2 has server.fingerprints in turn."""
 
     def respond(self):
-        members = [{"id": 1, "self": True, "status": "alive"}, {"id": 2, "status": "alive", "version": self.server.version}]
+        members = [{"id": 1, "self": True, "status": "alive"},
+                   {"id": 2, "status": "alive", "version": self.server.version, "http": "127.0.0.1:1"}]
         fingerprint = next(self.server.fingerprints) if self.path == "/status?node=2" else "a"
         body = {"members": members, "peers": [{"id": 2, "replica": True}], "store": {"fingerprint": fingerprint},
                 "fingerprint": "a", "replicas": 1} | self.server.bodies.get(self.path.partition("?")[0], {})
@@ -50,6 +51,16 @@ def test_only_writes_after_a_complete_comparison_explain_other_fingerprints(_):
     result = verify({"/verify": {"not_compared": 1}}, "bc")
     refused(result, 5, "1 keyspace comparison with")
     assert b"  changing\n" in result.out, result.out
+
+
+def test_a_program_is_not_asked_for_a_fingerprint(_):
+    status = {"members": [{"id": 1, "self": True, "status": "alive"}, {"id": 2, "status": "alive"}]}
+    result = verify({"/status": status}, "b")
+    assert result.status == 0 and result.out.splitlines()[1].split() == [b"node", b"2", b"program", b"equal"], result.out
+    result = verify({"/status": status, "/verify": {"replicas": 0}})
+    refused(result, 5, "1 of the nodes could not be queried")
+    assert b"  not compared\n" in result.out, result.out
+    refused(verify({"/status": status, "/verify": {"shards": 1}}), 5, "node 2", "is a program; call cake_store_verify")
 
 
 def test_a_shard_without_a_response_is_named(_):

@@ -192,7 +192,8 @@ typedef struct tally {
     const args_t *args;
     const json_t *known;
     const char *fingerprint;
-    bool is_confirmed;    /* The verification has compared all keyspaces with all live replicas, and found no damage. */
+    bool is_complete;     /* The verification has compared all keyspaces with all live replicas. */
+    bool is_confirmed;    /* The verification is complete, and has found no damage. */
     uint64_t deadline_ms; /* The search for writes ends at this time. */
     bool has_writes;      /* A write has arrived since the verification. */
     unsigned different, silent;
@@ -203,7 +204,7 @@ static bool may_respond(const json_t *member)
     return strcmp(text_of(member, "status"), "alive") == 0 || strcmp(text_of(member, "status"), "suspect") == 0;
 }
 
-static bool confirms_replicas(const json_t *verified, const json_t *known)
+static bool covers_replicas(const json_t *verified, const json_t *known)
 {
     const json_t *member;
     size_t i;
@@ -212,8 +213,7 @@ static bool confirms_replicas(const json_t *verified, const json_t *known)
     {
         live += may_respond(member) && is_peer_replica(json_object_get(known, "peers"), number_of(member, "id"));
     }
-    return count_damage(verified) == 0 && number_of(verified, "not_compared") == 0 &&
-           number_of(verified, "replicas") >= live;
+    return number_of(verified, "not_compared") == 0 && number_of(verified, "replicas") >= live;
 }
 
 /* Returns the status of a node, which the caller releases, or NULL. */
@@ -250,13 +250,25 @@ static bool find_writes(tally_t *tally, member_t *member, const char *fingerprin
     return tally->has_writes;
 }
 
+static bool is_server(const json_t *member)
+{
+    return is_so(member, "self") || json_object_get(member, "http") != NULL;
+}
+
 static void compare_member(const json_t *entry, tally_t *tally)
 {
     member_t member = {.args = tally->args, .known = tally->known, .entry = entry, .timeout_ms = CLIENT_TIMEOUT_MS};
-    const bool is_server = is_so(entry, "self") || json_object_get(entry, "http") != NULL;
-    if (!(may_respond(entry) && is_server) &&
+    if (!(may_respond(entry) && is_server(entry)) &&
         !is_peer_replica(json_object_get(tally->known, "peers"), number_of(entry, "id")))
-        return; /* The node was removed, or is a program without a store. */
+        return;                                    /* The node was removed, or is a program without a store. */
+    if (may_respond(entry) && !is_server(entry)) { /* The verified node has compared itself with the program. */
+        printf("node %-6lld %-38s  %s\n", number_of(entry, "id"), "program",
+               !tally->is_complete   ? "not compared"
+               : tally->is_confirmed ? "equal"
+                                     : "compared");
+        tally->silent += !tally->is_complete;
+        return;
+    }
     json_t *root = may_respond(entry) ? read_status(&member) : NULL;
     const json_t *store = json_object_get(root, "store");
     const char *fingerprint = text_of(store, "fingerprint");
@@ -279,6 +291,11 @@ static int verify_member(member_t *member, void *arg)
 {
     const args_t *args = member->args;
     const long long id = number_of(member->entry, "id");
+    if (may_respond(member->entry) && !is_server(member->entry))
+        return fail(args, EXIT_OTHER,
+                    "the shards of node %lld were not verified, because that node is a program; call cake_store_verify "
+                    "in that program",
+                    id);
     response_t response;
     int status = member_request(member, "POST", "/verify", &response);
     json_t *verified = status != 0 ? NULL : json_loadb(response.body.data, response.body.len, JSON_ALLOW_NUL, NULL);
@@ -347,7 +364,8 @@ static int run_verify(const args_t *args)
     tally_t tally = {.args = args,
                      .known = known,
                      .fingerprint = text_of(verified, "fingerprint"),
-                     .is_confirmed = confirms_replicas(verified, known),
+                     .is_complete = covers_replicas(verified, known),
+                     .is_confirmed = covers_replicas(verified, known) && count_damage(verified) == 0,
                      .deadline_ms = monotonic_ms() + WRITE_WAIT_MS};
     json_array_foreach(json_object_get(known, "members"), i, member) compare_member(member, &tally);
     if (tally.has_writes)
