@@ -120,7 +120,7 @@ def test_a_database_that_returns_in_another_mode_keeps_its_keys(cluster: Cluster
     for before, after in ("data", "strong"), ("strong", "data"):
         for words in ("set", "db.1", "consistent"), ("set", "db.1", before), ("unset", "db.1"), ("set", "db.1", after):
             change(node, *words)
-        assert connect(node, 1)("SET", "key", after) == b"OK"
+        assert connect(node, 1)("SET", "key", after) == b"OK" and "hidden_keys" not in checks_of(node)
         assert "Keys moved to the new mode: 1." in change(node, "set", "db.1", "consistent")
         assert connect(node, 1)("GETDEL", "key") == after.encode()
 
@@ -189,7 +189,7 @@ def test_the_databases_are_closed_while_new_prefixes_are_checked(cluster: Cluste
 
 
 def test_no_command_reaches_into_a_database_that_awaits_its_keys(cluster: Cluster) -> None:
-    [node] = start(cluster, 1, "--redis-db", "0=consistent", "--redis-db", "1=data")
+    [node] = start(cluster, 1, "--redis-db", "0=consistent", "--redis-db", "1=data", "--redis-db", "2=data")
     assert Client(node)("SET", "new", 1) == connect(node, 1)("SET", "old", 1) == b"OK"
     node.stop()
     node.flags = tuple(flag.replace("1=data", "1=consistent") for flag in node.flags)
@@ -200,6 +200,7 @@ def test_no_command_reaches_into_a_database_that_awaits_its_keys(cluster: Cluste
     for call in "'flushall'", "'get', 'old'", "'set', 'old', 2":
         script = f"redis.call('select', 1) return redis.call({call})"
         assert "MISCONF database 1 is changing its mode" in str(Client(node)("EVAL", script, 0)), call
+    assert connect(node, 2)("FLUSHALL") == b"OK"
     change(node, "set", "db.1", "consistent")
     assert Client(node)("GET", "new") == connect(node, 1)("GET", "old") == b"1"
     assert Client(node)("FLUSHALL") == b"OK" and connect(node, 1)("DBSIZE") == 0

@@ -190,6 +190,16 @@ int record_start(const args_t *args, const char *dir, cake_store_t *store, const
                 dir == NULL ? "memory" : dir, err == CAKE_EIO ? strerror(errno) : cake_strerror(err));
 }
 
+int record_removals(const http_options_t *node, const redis_modes_t *next)
+{
+    uint32_t removed = 0;
+    for (size_t i = 0; i < node->redis_modes->db_count; i++) {
+        const cake_redis_db_t *db = &node->redis_modes->dbs[i];
+        removed |= (uint32_t)(db->is_strong && redis_modes_find(next, db->number) == NULL) << db->number;
+    }
+    return update_file(node->data_dir, CAKE__DATADIR_STRONG, 0, removed);
+}
+
 int record_change(const http_options_t *node, mode_change_t change, unsigned db)
 {
     if (change == CHANGE_DELETING_SOURCE) {

@@ -62,6 +62,10 @@ const char *record_awaited_mode(const http_options_t *node, unsigned db);
  * a conversion may have missed its last step. Returns 0 or a CAKE_E code. */
 int record_release_converted(const http_options_t *node, const json_t *values, uint32_t dbs);
 
+/* Forgets the strong databases that the new modes lack. Only an empty database can be removed from a running node.
+ * Returns 0 or a CAKE_E code. */
+int record_removals(const http_options_t *node, const redis_modes_t *next);
+
 /* Logs the keys that the modes of this start hide, sets redis->held_dbs, and records the modes of the other databases.
  * dir is NULL if the data is in memory. Returns 0, or prints an error and returns the exit status. */
 int record_start(const args_t *args, const char *dir, cake_store_t *store, const mode_record_t *record,

@@ -70,7 +70,7 @@ int server_apply_modes(server_t *server, server_t *candidate, const json_t *valu
     record_read_stored_modes(&server->modes, values);
     if (!is_new)
         return 0;
-    if (record_modes(server, candidate) != 0)
+    if (record_removals(options, modes) != 0 || record_modes(server, candidate) != 0)
         return CAKE_EINVAL;
     err = redis_set_modes(server->redis.redis, next);
     server->are_modes_due = err != 0;

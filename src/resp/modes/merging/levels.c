@@ -45,13 +45,18 @@ static void note_delivery(cake__merging_t *merging, const cake__peer_t *peer, co
     }
 }
 
+/* The keyspace of a consistent database can have the keys that await their conversion. */
+static bool is_flushed_with_all(const cake__merging_t *merging, const cake__resp_db_t *db)
+{
+    return merging->context->phase.drops == CAKE__DROPS_ALL && db->exists && !db->capabilities.has_dataset;
+}
+
 void cake__level_note(cake__session_t *session)
 {
     cake__merging_t *merging = session->context->merging;
     for (size_t i = 0; i <= CAKE__FUNCTIONS_DB; i++) {
         cake__resp_db_t *db = i == session->state.db ? cake__local_db(session) : &merging->context->dbs[i];
-        bool is_written =
-            db == session->merging->part->db || (db->exists && merging->context->phase.drops == CAKE__DROPS_ALL);
+        bool is_written = db == session->merging->part->db || is_flushed_with_all(merging, db);
         if (is_written && db->merging->sharded != NULL && merging->context->phase.drops != CAKE__DROPS_NONE)
             cake__probes_note_flush(session, db->merging->sharded);
         if (!is_written || db->merging->sharded != NULL || !cake__receipts_after_write(&db->merging->receipts))
@@ -414,7 +419,7 @@ void cake__level_drop(cake__step_part_t *part)
     for (unsigned i = 0; i < CAKE_REDIS_DBS_MAX; i++) {
         const cake__resp_db_t *db = &merging->context->dbs[i];
         cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
-        if (!db->exists || (db != part->db && merging->context->phase.drops != CAKE__DROPS_ALL))
+        if (!(db == part->db && db->exists) && !is_flushed_with_all(merging, db))
             continue;
         options.level = db->level;
         cake__step_write_t *write = next_write(hold);
