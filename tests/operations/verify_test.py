@@ -46,6 +46,7 @@ def verify(bodies, fingerprints="a", version="0.5.0"):
 def test_only_writes_after_a_complete_comparison_explain_other_fingerprints(_):
     result = verify({}, "bc")
     assert result.status == 0 and result.out.count(b"  equal\n") == 2 and b"include writes" in result.out, result.out
+    assert verify({"/verify": {"different": 1, "healed": 1}}, "bc").status == 0
     refused(verify({}, "b"), 5, "data differs on 1 of the nodes")
     refused(verify({"/verify": {"replicas": 0}}, "bc"), 5, "data differs on 1 of the nodes")
     result = verify({"/verify": {"not_compared": 1}}, "bc")

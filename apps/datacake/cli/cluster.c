@@ -181,10 +181,11 @@ static int judge_damage(const args_t *args, const json_t *verified)
                     "the listed keys from a backup",
                     phrase_count(unrepaired, "damaged document").text);
     if (number_of(verified, "not_compared") > 0)
-        return fail(args, EXIT_OTHER,
-                    "%s with other nodes could not be completed; run the command again when all nodes are up and "
-                    "have caught up",
-                    phrase_count(number_of(verified, "not_compared"), "keyspace comparison").text);
+        return fail(
+            args, EXIT_OTHER,
+            "%s with other nodes could not be completed; the node's log has the reason. Run the command again when "
+            "all nodes are up, and pause the writes if a node has version 0.4.0 or earlier",
+            phrase_count(number_of(verified, "not_compared"), "keyspace comparison").text);
     return 0;
 }
 
@@ -193,7 +194,7 @@ typedef struct tally {
     const json_t *known;
     const char *fingerprint;
     bool is_complete;     /* The verification has compared all keyspaces with all live replicas. */
-    bool is_confirmed;    /* The verification is complete, and has found no damage. */
+    bool is_confirmed;    /* The verification is complete, and has repaired all damage. */
     uint64_t deadline_ms; /* The search for writes ends at this time. */
     bool has_writes;      /* A write has arrived since the verification. */
     unsigned different, silent;
@@ -365,7 +366,8 @@ static int run_verify(const args_t *args)
                      .known = known,
                      .fingerprint = text_of(verified, "fingerprint"),
                      .is_complete = covers_replicas(verified, known),
-                     .is_confirmed = covers_replicas(verified, known) && count_damage(verified) == 0,
+                     .is_confirmed =
+                         covers_replicas(verified, known) && count_damage(verified) == number_of(verified, "healed"),
                      .deadline_ms = monotonic_ms() + WRITE_WAIT_MS};
     json_array_foreach(json_object_get(known, "members"), i, member) compare_member(member, &tally);
     if (tally.has_writes)

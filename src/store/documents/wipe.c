@@ -410,6 +410,20 @@ bool cake__wipes_are_taking(const void *keyspace, cake_hlc_t stamp)
     return has_one_of(&wipes->waiting, keyspace, stamp) || has_one_of(&wipes->running, keyspace, stamp);
 }
 
+cake_hlc_t cake__wipes_latest(const cake__held_t *keyspace)
+{
+    const cake__list_t *const lists[] = {&keyspace->store->wipes->waiting, &keyspace->store->wipes->running};
+    cake_hlc_t latest = 0;
+    for (size_t i = 0; i < CAKE_COUNT_OF(lists); i++) {
+        CAKE_LIST_FOR_EACH(link, lists[i])
+        {
+            const cake__sweeping_t *sweeping = CAKE_CONTAINER_OF(link, cake__sweeping_t, link);
+            latest = sweeping->keyspace == keyspace ? cake__max_u64(latest, sweeping->below) : latest;
+        }
+    }
+    return latest;
+}
+
 /* Those of other keyspaces go first. Its own keep their order, since they are only counted (settled.c). A repair lets
  * no end be written, and does not finish before that: so the next one has to wait. */
 static void put_off(cake__wipes_t *wipes, int err)

@@ -104,6 +104,8 @@ bool cake__wipe_takes_share(const cake__held_t *keyspace, const cake__set_change
 
 /* Whether documents that wipes up to this stamp take may still be there. */
 bool cake__wipes_are_taking(const void *keyspace, cake_hlc_t stamp);
+/* Returns the greatest stamp of the wipes that are still taking documents of the keyspace, or 0. */
+cake_hlc_t cake__wipes_latest(const cake__held_t *keyspace);
 
 /* ---- for lane.c: of the writes of a batch ---- */
 /* The row of a staged document, which may be a wipe, or be taken by one. CAKE_ENOMEM */

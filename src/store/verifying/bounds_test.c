@@ -136,12 +136,37 @@ static void a_write_on_its_way_is_no_damage(void **state)
     }
 }
 
+/* An expired document is a tombstone in the set, but keeps its row, so the first pass over the storage suspects it. */
+static void many_expired_documents_hide_no_damage(void **state)
+{
+    enum { BATCH = 1000, BATCHES = 66 };
+    static char keys[BATCH][16];
+    static cake_edit_t edits[BATCH];
+    cluster_t cluster = {0};
+    found_t found;
+    open_filled(&cluster, 2, 4);
+    cluster_crash(&cluster, 2); /* The tombstones stay while a replica is down. */
+    for (int i = 0; i < BATCH * BATCHES; i++) {
+        snprintf(keys[i % BATCH], sizeof *keys, "brief %d", i);
+        edits[i % BATCH] = (cake_edit_t){cake_key_str(keys[i % BATCH]), "v", 1, .ttl_ms = 1000};
+        if (i % BATCH == BATCH - 1)
+            assert_int_equal(cake_store_write(cluster.members[1].store, "ks", edits, BATCH, NULL, NULL), 0);
+    }
+    cake__world_run_for(cluster.world, 30 * SECOND_NS);
+    lose_row(&cluster, 1, "k7");
+    const cake_verify_report_t report = verify(&cluster, 1, true, &found);
+    assert_int_equal(report.missing, 1);
+    assert_int_equal(found.count, 1);
+    cluster_close(&cluster);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(steady_writes_are_no_damage),
         cmocka_unit_test(damage_is_repaired_under_steady_writes),
         cmocka_unit_test(a_write_on_its_way_is_no_damage),
+        cmocka_unit_test(many_expired_documents_hide_no_damage),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

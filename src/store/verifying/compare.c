@@ -31,10 +31,12 @@ bool cake__sums_are_final(const cake__held_t *keyspace, const cake_ranges_t *ran
     return cake_ranges_are_exact(ranges) && !cake__wipes_are_taking(keyspace, UINT64_MAX);
 }
 
-bool cake__has_applied(const cake__held_t *keyspace, const cake__context_t *bound)
+bool cake__has_applied(const cake__held_t *keyspace, const cake__context_t *bound, cake_hlc_t *last_wipe)
 {
-    return cake__context_covers(cake__keyspace_context(keyspace), bound) &&
-           !cake__wipes_are_taking(keyspace, UINT64_MAX);
+    if (!cake__context_covers(cake__keyspace_context(keyspace), bound))
+        return false;
+    *last_wipe = cake__min_u64(*last_wipe, cake__wipes_latest(keyspace));
+    return !cake__wipes_are_taking(keyspace, *last_wipe);
 }
 
 bool cake__wipe_may_have_passed(const cake__held_t *keyspace, cake_slice_t key, uint64_t epoch)
@@ -188,6 +190,7 @@ typedef struct {
     uint32_t bits, index;
     bool is_bounded;
     cake__context_t bound;
+    cake_hlc_t last_wipe;
     uint32_t polls;
     cake__range_list_t list;
     cake_timer_t timer;
@@ -244,11 +247,11 @@ static void put_list(answering_t *answering)
 }
 
 /* Sums only clear ranges, so they need not wait for wipes. */
-static bool may_begin(const answering_t *answering)
+static bool may_begin(answering_t *answering)
 {
     const cake__held_t *keyspace = answering->keyspace;
     return !answering->is_bounded || (answering->kind == CAKE__COMPARE_LIST
-                                          ? cake__has_applied(keyspace, &answering->bound)
+                                          ? cake__has_applied(keyspace, &answering->bound, &answering->last_wipe)
                                           : cake__context_covers(cake__keyspace_context(keyspace), &answering->bound));
 }
 
@@ -368,6 +371,7 @@ void cake__handle_compare(cake_rpc_call_t *call, void *arg)
     answering->store = store;
     answering->call = call;
     answering->timer = CAKE_TIMER_INIT(on_step, answering);
+    answering->last_wipe = UINT64_MAX;
     cake__context_init(&answering->bound, store->alloc);
     cake__buf_init(&answering->out, store->alloc);
     answering->err = read_request(answering, &reader);

@@ -17,7 +17,8 @@
 #include "store/store.h"
 #include "store/verifying/verify.h"
 
-#define ON_ITS_WAY_MS 10000u /* a replica that was heard so long after a write is taken to have it */
+#define HEAL_TRIES_MAX 5u     /* Each removal of tombstones from the keyspace fails the repairs that are under way. */
+#define ON_ITS_WAY_MS  10000u /* a replica that was heard so long after a write is taken to have it */
 
 typedef struct {
     const cake__verifying_t *verifying;
@@ -278,14 +279,17 @@ static bool is_ending(const cake__verifying_t *verifying, const cake__difference
 }
 
 /* What was written since they were compared is no damage. False: nobody who has the document has answered, so that it
- * may only be about to end. */
-static bool tell_difference(const cake__differences_t *compared, uint16_t node_id, const cake__difference_t *difference)
+ * may only be about to end. If *tries_left is not 0 afterward, a repair has failed, and nothing was reported. */
+static bool tell_difference(const cake__differences_t *compared, uint16_t node_id, const cake__difference_t *difference,
+                            unsigned *tries_left)
 {
     cake__verifying_t *verifying = compared->verifying;
     const cake_id_t *id = &difference->id;
     cake__compared_row_t row = {0};
     cake__compare_answer_t answer = {0};
     look_t ours = {.verifying = verifying, .id = id};
+    const unsigned later_tries = *tries_left - 1;
+    *tries_left = 0;
     int err = find_newest(verifying, &ours, &answer, &row);
     if (row.record.hlc == 0)
         return err == 0; /* it has gone everywhere since */
@@ -298,7 +302,9 @@ static bool tell_difference(const cake__differences_t *compared, uint16_t node_i
         is_taken ? cake__context_contains(&compared->seen, wipe.dot) : !is_ending(verifying, difference, &row);
     if (is_damage && cake__context_contains(&compared->seen, row.record.dot)) {
         bool is_healed = has_answers && compared->may_heal && heal(verifying, &ours, &row);
-        cake__verify_tell(verifying, CAKE_DAMAGE_DIFFERENT, node_id, id, row.value.key, is_healed);
+        *tries_left = is_healed || !compared->may_heal || (err != 0 && err != CAKE_EBUSY) ? 0 : later_tries;
+        if (*tries_left == 0)
+            cake__verify_tell(verifying, CAKE_DAMAGE_DIFFERENT, node_id, id, row.value.key, is_healed);
     }
     cake__compare_end(&answer);
     return true;
@@ -353,7 +359,9 @@ int cake__differences_report(cake__differences_t *differences, uint16_t node_id)
     if (differences->count > 0 && !differences->verifying->options.only_report)
         prepare_healing(differences);
     bool are_known = true;
-    for (size_t i = 0; i < differences->count; i++)
-        are_known &= tell_difference(differences, node_id, &differences->items[i]);
+    for (size_t i = 0; i < differences->count; i++) {
+        for (unsigned tries_left = HEAL_TRIES_MAX; tries_left > 0;)
+            are_known &= tell_difference(differences, node_id, &differences->items[i], &tries_left);
+    }
     return are_known ? 0 : CAKE_EUNAVAILABLE;
 }

@@ -15,7 +15,7 @@
 #include "store/sharding/shards.h"
 #include "store/store.h"
 
-#define SUSPECTS_MAX    65536u /* of one keyspace; more are found by the next call */
+#define SUSPECTS_MAX    65536u /* of one keyspace, after screening; more are found by the next call */
 #define SENT_TIMEOUT_MS 5000u
 #define LOOKS_AT_ONCE   256u  /* One visit of the lane screens this many suspects. */
 #define ROWS_AT_ONCE    1024u /* compared with the set in one turn of the loop */
@@ -128,6 +128,7 @@ typedef struct {
     size_t at; /* of the pass over them */
     cake_id_t *suspects;
     size_t suspect_count, suspect_capacity;
+    size_t screened;      /* So many of the first suspects have remained suspects after a look in the lane. */
     cake__sender_t *walk; /* through the set */
     cake_record_t *records;
     size_t record_count;
@@ -172,7 +173,7 @@ static void follow(const cake__held_t *keyspace, bool has_deadline, const cake_r
 
 static int suspect(sweep_t *sweep, const cake_id_t *id)
 {
-    if (sweep->suspect_count == SUSPECTS_MAX)
+    if (sweep->screened >= SUSPECTS_MAX)
         return 0;
     cake_id_t *suspects =
         cake__grow(sweep->alloc, sweep->suspects, sweep->suspect_count, &sweep->suspect_capacity, sizeof *suspects);
@@ -182,6 +183,8 @@ static int suspect(sweep_t *sweep, const cake_id_t *id)
     sweep->suspects[sweep->suspect_count++] = *id;
     return 0;
 }
+
+static int screen_suspects(sweep_t *sweep, size_t least);
 
 /* Suspects rows whose record in the set is missing or another one. */
 static int hold_rows_against_set(void *arg)
@@ -260,6 +263,7 @@ static int hold_set_against_rows(sweep_t *sweep, cake_verify_report_t *report)
                 err = suspect(sweep, &sweep->records[i].id);
             report->documents += !sweep->records[i].is_tombstone;
         }
+        err = err != 0 ? err : screen_suspects(sweep, more > 0 ? LOOKS_AT_ONCE : 1);
     }
     (void)cake__run_on_loop(env, end_walk, sweep);
     return err;
@@ -276,8 +280,10 @@ static int find_suspects(sweep_t *sweep, cake_verify_report_t *report)
     err = err != 0 ? err : sweep->err;
     if (err == 0 && sweep->count > 1)
         cake__sort(sweep->rows, sweep->count, sizeof *sweep->rows, cake__by_id);
-    while (err == 0 && sweep->at < sweep->count)
+    while (err == 0 && sweep->at < sweep->count) {
         err = cake__run_on_loop(store->env, hold_rows_against_set, sweep);
+        err = err != 0 ? err : screen_suspects(sweep, LOOKS_AT_ONCE);
+    }
     return err != 0 ? err : hold_set_against_rows(sweep, report);
 }
 
@@ -588,22 +594,30 @@ static void look_at_records(void *arg)
         look_at_record(&screening->looks[i]);
 }
 
-/* Every key that was written during the first pass is a suspect, and each visit of a busy lane waits for a batch. One
- * visit therefore clears many suspects. The rest get visits of their own, because a repair outdates the other looks. */
-static int look_at_suspects(cake__verifying_t *verifying, const cake_id_t *ids, size_t count)
+/* Every key that was written or has expired is a suspect, and each visit of a busy lane waits for a batch. This
+ * function therefore clears many suspects per visit, until fewer than `least` new ones remain. */
+static int screen_suspects(sweep_t *sweep, size_t least)
 {
-    screening_t *screening = cake__malloc(verifying->store->alloc, sizeof *screening + count * sizeof(look_t));
-    if (screening == NULL)
-        return CAKE_ENOMEM;
-    screening->count = count;
-    for (size_t i = 0; i < count; i++)
-        screening->looks[i] = (look_t){.keyspace = verifying->keyspace, .id = ids[i]};
-    int err = in_lane(verifying->keyspace, look_at_rows, look_at_records, screening);
-    for (size_t i = 0; err == 0 && i < count; i++) {
-        if (screening->looks[i].err != 0 || !is_sound(&screening->looks[i]))
-            err = look_at_suspect(verifying, &ids[i]);
+    int err = 0;
+    while (err == 0 && sweep->suspect_count - sweep->screened >= least) {
+        const size_t count = cake__min_u64(sweep->suspect_count - sweep->screened, LOOKS_AT_ONCE);
+        screening_t *screening = cake__malloc(sweep->alloc, sizeof *screening + count * sizeof(look_t));
+        if (screening == NULL)
+            return CAKE_ENOMEM;
+        cake_id_t *ids = &sweep->suspects[sweep->screened];
+        screening->count = count;
+        for (size_t i = 0; i < count; i++)
+            screening->looks[i] = (look_t){.keyspace = sweep->keyspace, .id = ids[i]};
+        err = in_lane(sweep->keyspace, look_at_rows, look_at_records, screening);
+        const size_t rest = sweep->suspect_count - sweep->screened - count;
+        for (size_t i = 0; i < count; i++) {
+            if (screening->looks[i].err != 0 || !is_sound(&screening->looks[i]))
+                sweep->suspects[sweep->screened++] = ids[i];
+        }
+        memmove(&sweep->suspects[sweep->screened], ids + count, rest * sizeof *ids);
+        sweep->suspect_count = sweep->screened + rest;
+        cake__free(sweep->alloc, screening);
     }
-    cake__free(verifying->store->alloc, screening);
     return err;
 }
 
@@ -614,8 +628,9 @@ static int verify_storage(cake__verifying_t *verifying)
     int err = sweep.records == NULL ? CAKE_ENOMEM : find_suspects(&sweep, verifying->report);
     cake__free(sweep.alloc, sweep.records);
     cake__free(sweep.alloc, sweep.rows);
-    for (size_t i = 0; err == 0 && i < sweep.suspect_count; i += LOOKS_AT_ONCE)
-        err = look_at_suspects(verifying, &sweep.suspects[i], cake__min_u64(sweep.suspect_count - i, LOOKS_AT_ONCE));
+    for (size_t i = 0; err == 0 && i < sweep.suspect_count; i++)
+        err = look_at_suspect(verifying, &sweep.suspects[i]);
+    verifying->report->not_compared += sweep.screened >= SUSPECTS_MAX;
     cake__free(sweep.alloc, sweep.suspects);
     return err;
 }

@@ -106,8 +106,9 @@ bool cake__compare_get_row(cake__compare_answer_t *comparison, cake__compared_ro
 void cake__compare_end(cake__compare_answer_t *comparison);
 /* Whether the sums, which are complete, stand for the context of the keyspace as it is now. On the loop. */
 bool cake__sums_are_final(const cake__held_t *keyspace, const cake_ranges_t *ranges);
-/* Returns whether the set shows the effects of all writes in the bound. Call it on the loop. */
-bool cake__has_applied(const cake__held_t *keyspace, const cake__context_t *bound);
+/* Returns whether the set shows the effects of all writes in the bound. *last_wipe begins as UINT64_MAX for each
+ * bound, and keeps later calls from waiting for wipes that have arrived since. Call the function on the loop. */
+bool cake__has_applied(const cake__held_t *keyspace, const cake__context_t *bound, cake_hlc_t *last_wipe);
 /* Whether a wipe of this key may have been dropped since the set had this epoch. Then nothing tells any more that it
  * takes a row which was read before. On the loop. */
 bool cake__wipe_may_have_passed(const cake__held_t *keyspace, cake_slice_t key, uint64_t epoch);

@@ -12,6 +12,7 @@
  *      write that explained a difference has now reached both sides, so a difference in both lists is no delay. */
 
 #include "store/documents/keyspace.h"
+#include "store/sharding/shards.h"
 #include "store/store.h"
 #include "store/syncing/wait.h"
 #include "store/verifying/verify.h"
@@ -39,6 +40,8 @@ typedef struct {
     cake__differences_t differences;
     cake__buf_t bound;         /* This is the encoding of differences.seen. It is empty unless that is a bound. */
     cake__buf_t their_context; /* The other side had this encoded context at the end of its last bounded list. */
+    cake_hlc_t last_wipe;      /* See cake__has_applied. */
+    bool is_partial;           /* A limit has kept some differing ranges from being listed. */
     bool is_clear[RANGES];     /* These ranges have no damage. */
 } ours_t;
 
@@ -97,7 +100,7 @@ static int begin_list(void *arg)
 {
     ours_t *ours = arg;
     cake__held_t *keyspace = ours->verifying->keyspace;
-    if (bound_of(ours) != NULL && !cake__has_applied(keyspace, bound_of(ours)))
+    if (bound_of(ours) != NULL && !cake__has_applied(keyspace, bound_of(ours), &ours->last_wipe))
         return CAKE_EBUSY;
     return cake__range_list_init(&ours->list, keyspace, bound_of(ours), ours->bits, ours->index);
 }
@@ -131,6 +134,7 @@ static int raise_bound(void *arg)
     if (err == 0 && ours->their_context.len > 0 && (err = cake__context_decode(&theirs, &reader)) == 0)
         err = cake__context_join(seen, &theirs);
     cake__context_free(&theirs);
+    ours->last_wipe = UINT64_MAX;
     cake__buf_free(&ours->bound);
     cake__context_encode(seen, &ours->bound);
     return err != 0 ? err : ours->bound.err;
@@ -278,6 +282,7 @@ static int compare_exactly(ours_t *ours)
         err = compare_range(ours);
         ours->context_hash = hash;
     }
+    ours->is_partial = looked_into > CAKE__COMPARE_RANGES;
     if (err == 0)
         ours->verifying->report->ranges_different += looked_into;
     cake__compare_end(&answer);
@@ -381,6 +386,7 @@ static int list_twice(ours_t *ours)
     cake__differences_t *differences = &ours->differences;
     const uint32_t unclear = count_unclear(ours);
     const uint32_t unlisted = unclear > CAKE__COMPARE_RANGES ? unclear - CAKE__COMPARE_RANGES : 0;
+    ours->is_partial = unlisted > 0;
     int err = list_unclear(ours, unclear - unlisted);
     if (err != 0 || differences->count == 0)
         return err;
@@ -420,6 +426,8 @@ static int compare_with(cake__verifying_t *verifying, uint16_t node_id, int (*co
     int err = compare(&ours);
     if (err == 0)
         err = cake__differences_report(&ours.differences, node_id);
+    if (err == 0 && (ours.is_partial || ours.differences.count == CAKE__DIFFERENCES_MAX))
+        err = CAKE_ETOOBIG;
     (void)cake__run_on_loop(verifying->store->env, forget_seen, &ours.differences.seen);
     cake__free(alloc, ours.sums);
     cake__free(alloc, ours.differences.items);
@@ -449,6 +457,13 @@ int cake__verify_peers(cake__verifying_t *verifying)
         if (err == CAKE_ECLOSED || err == CAKE_ENOMEM)
             return err;
         verifying->report->not_compared += err != 0;
+        if (err != 0)
+            cake__log(verifying->store->log, CAKE_LOG_WARN,
+                      "verify: the comparison of keyspace %s with node %u is incomplete: %s",
+                      verifying->shard != NULL ? verifying->shard->keyspace->definition.name
+                                               : verifying->keyspace->name,
+                      verifying->peers[i],
+                      err == CAKE_ETOOBIG ? "it has too many differences for one run" : cake_strerror(err));
     }
     return 0;
 }
