@@ -57,7 +57,7 @@ def test_only_writes_after_a_complete_comparison_explain_other_fingerprints(_):
 def test_a_program_is_not_asked_for_a_fingerprint(_):
     status = {"members": [{"id": 1, "self": True, "status": "alive"}, {"id": 2, "status": "alive"}]}
     result = verify({"/status": status}, "b")
-    assert result.status == 0 and result.out.splitlines()[1].split() == [b"node", b"2", b"program", b"equal"], result.out
+    assert result.status == 0 and result.out.splitlines()[1].split() == b"node 2 program equal".split(), result.out
     result = verify({"/status": status, "/verify": {"replicas": 0}})
     refused(result, 5, "1 of the nodes could not be queried")
     assert b"  not compared\n" in result.out, result.out

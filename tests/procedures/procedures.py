@@ -298,7 +298,7 @@ class Operator:
 
     def restore_one_node(self) -> None:
         machine = self.random.choice(self.machines)
-        clear, restore, _, start, _ = blocks("backup", "Restore a whole cluster")
+        clear, restore, _, start, *_ = blocks("backup", "Restore a whole cluster")
         self.back_up(machine)
         self.load.prove_service()  # The node must fetch these writes again.
         self.run_with_safe_stop(machine, "datacake wait --safe-to-stop\n" + clear)
@@ -314,7 +314,7 @@ class Operator:
         with self.load.paused():
             after = [client.attempted for client in self.load.clients]
         self.load.prove_service()  # The restore must undo these writes.
-        clear, restore, _, start, _ = blocks("backup", "Restore a whole cluster")
+        clear, restore, _, start, *_ = blocks("backup", "Restore a whole cluster")
         with self.load.outage():
             for machine in self.machines:
                 self.run(machine, clear)
