@@ -25,7 +25,8 @@ def run(*words, stdin=b"", limit=None):
 def refused(result, status, *texts):
     """One line that says what is wrong, and the right status."""
     assert result.status == status, (result.status, result.err)
-    assert result.err.count("\n") == 1, result.err
+    progress = ("Keys copied: ", "Buckets left to move: ")  # A slow change of a mode prints these lines first.
+    assert result.err.count("\n") == 1 + sum(line.startswith(progress) for line in result.err.splitlines()), result.err
     for text in texts:
         assert text in result.err, (text, result.err)
 
