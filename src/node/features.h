@@ -45,7 +45,9 @@
  *   LINEAGES          records the lost shards of keyspaces and the lineage of each copy, closes a keyspace's name,
  *                     and refuses forwarded requests while its copy lags
  *   SETTINGS          follows the settings of the cluster, if it is a server (cluster/for_server.h), deletes a
- *                     stored setting of the consistent databases, and obeys the pause in the cluster record */
+ *                     stored setting of the consistent databases, and obeys the pause in the cluster record
+ *   PIPELINES         runs transactions inside a pipeline (resp/modes/consistent/formats/item.h), and confirms the
+ *                     reads of followers (group/executor/replica_reads.h) */
 #define CAKE__FEATURES(X)                                                                                              \
     X(TELLS, 0, "versions")                                                                                            \
     X(SETTLES, 1, "settling")                                                                                          \
@@ -68,7 +70,8 @@
     X(STORE_SHARDS, 33, "sharded keyspaces")                                                                           \
     X(OWNERS, 34, "recorded owners of buckets")                                                                        \
     X(LINEAGES, 35, "lost shards and lineages of keyspaces")                                                           \
-    X(SETTINGS, 36, "cluster settings")
+    X(SETTINGS, 36, "cluster settings")                                                                                \
+    X(PIPELINES, 37, "mixed pipelines and reads on followers")
 
 typedef enum cake__feature {
 #define CAKE__FEATURE_ENUM(name, bit, text) CAKE__FEATURE_##name = (bit),
