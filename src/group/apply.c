@@ -3,6 +3,7 @@
  * A blocking state machine runs on whichever worker is free, so a machine that hangs occupies only one worker. Once
  * that worker has stalled, the pool may start another one. The effects of a large executed request are applied on a
  * worker too. */
+#include "group/executor/references.h"
 #include "group/versions.h"
 
 #define JOB_BYTES   (1u << 20)
@@ -229,7 +230,8 @@ static int pass_request(cake__group_replica_t *replica, machine_job_t *job, cons
     return err;
 }
 
-/* The leader's slot or the log of the client's own node answers a client. */
+/* The leader's slot or the log of the client's own node answers a client. Only a session has the results whose values
+ * the log leaves out, so the client gets those by resending its request. */
 static void announce_outcome(cake__group_replica_t *replica, const cake__group_request_t *request,
                              const cake__group_outcome_t *outcome)
 {
@@ -237,7 +239,8 @@ static void announce_outcome(cake__group_replica_t *replica, const cake__group_r
     cake__replica_publish_effects(replica, outcome);
     cake__state_checksum_vote(replica, request, outcome);
     if (!cake__replica_leads(replica) && request->node_id == group->groups->node->id &&
-        request->sequence == cake__group_client_sequence(group, CAKE__GROUP_EXECUTE))
+        request->sequence == cake__group_client_sequence(group, CAKE__GROUP_EXECUTE) &&
+        !cake__results_have_references(outcome->results))
         cake__group_send_reply(group, &(cake__group_reply_t){request->node_id, request->run, request->sequence,
                                                              request->generation, outcome->results, 0});
 }

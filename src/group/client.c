@@ -6,6 +6,7 @@
  * A call for an executor may be *abandoned*, for example because its client has disconnected. Such a call is dropped
  * instead of being sent. If the call was sent before, an empty item takes its place when the request is resent. The
  * sequence number lets only one of the two versions run, and the results of the other calls keep their positions. */
+#include "group/executor/references.h"
 #include "group/replica.h"
 #include "register/registers.h"
 
@@ -66,6 +67,12 @@ static void free_call(cake__group_call_t *call)
     cake__list_remove(&call->link);
     atomic_fetch_sub_explicit(&groups->call_bytes, sizeof *call + call->len, memory_order_relaxed);
     cake__free(groups->alloc, call);
+}
+
+void cake__group_call_finish(cake__group_call_t *call, cake_slice_t result)
+{
+    answer_call(call, 0, result);
+    free_call(call);
 }
 
 /* Frees the calls that have been answered. The other calls of the request will be part of the next one. */
@@ -422,7 +429,7 @@ static void deliver_results(cake__group_queue_t *queue, cake_slice_t bytes)
         const size_t len = cake__get_u32(&results);
         const cake_slice_t result = cake__slice(cake__get_bytes(&results, len), len);
         if (err != CAKE__GROUP_REPEAT || call_of(link)->kind != CAKE__GROUP_EXECUTE)
-            answer_call(call_of(link), err, result);
+            answer_call(call_of(link), err == CAKE__GROUP_REFERS ? CAKE_EUNCERTAIN : err, result);
     }
 }
 

@@ -199,6 +199,7 @@ struct cake_groups {
     bool has_copied;      /* This step of the loop has copied a large record, so further large copies have to wait. */
     unsigned short_turns; /* This many turns in a row have ended early for that reason. */
     uint64_t turn_bytes;  /* The current turn has applied effects of this size. */
+    uint64_t read_bytes;  /* The local replicas have returned results of this size in the current turn. */
     cake__buf_t scratch;
 
     struct cake__group_peers *peers;
@@ -320,6 +321,8 @@ size_t cake__groups_prefetch_list(cake__list_t *list, size_t link_offset);
 
 /* client.c */
 void cake__group_client_add(cake__group_call_t *call);
+/* Passes a result to a call that is in none of the queues, and frees the call. */
+void cake__group_call_finish(cake__group_call_t *call, cake_slice_t result);
 /* Lets the group drop the call that the event loop thread has just started, if is_abandoned returns true. The call then
  * fails with CAKE_ENOTENOUGHNODES, or with CAKE_EUNCERTAIN if it has been sent before. */
 void cake__group_client_allow_drop(cake_group_t *group, cake__group_abandoned_fn is_abandoned);

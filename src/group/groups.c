@@ -71,6 +71,7 @@ static void advance_touched(cake_groups_t *groups)
         cake_group_t *group = CAKE_CONTAINER_OF(cake__list_pop_front(&touched), cake_group_t, touched_link);
         if (group->replica != NULL)
             cake__replica_advance(group->replica);
+        cake__replica_reads_advance(group);
         cake__group_client_advance(group);
         cake__wal_offer(group);
         cake__group_collect(group);
@@ -100,7 +101,7 @@ static void run_turn(void *arg)
         return;
     groups->now_ns = cake__now_ns(groups->env);
     groups->is_in_turn = true;
-    groups->turn_bytes = 0;
+    groups->turn_bytes = groups->read_bytes = 0;
     cake__group_snapshots_dispatch(groups);
     cake__group_workers_dispatch(groups);
     for (unsigned pass = 0; pass < TURN_PASSES && has_local_work(groups) && !must_yield(groups); pass++) {
@@ -210,6 +211,7 @@ static void fail_calls(cake_groups_t *groups)
 {
     CAKE__GROUPS_FOR_EACH(group, groups)
     {
+        cake__replica_reads_release(group);
         cake__group_client_fail(group, CAKE_ECLOSED);
     }
 }

@@ -1,6 +1,6 @@
 #include "group/machine.h"
 
-#include "group/executor/executor.h"
+#include "group/executor/references.h"
 
 #define RESULT_HEADER_BYTES 8u
 #define CHECKSUM_FORMAT     1u /* A state machine that defines its checksum differently needs another number. */
@@ -191,9 +191,16 @@ int cake__group_machine_replay(cake__group_machine_t *machine, const cake__group
 {
     const cake_entry_t entry = {.index = outcome->number, .command = outcome->effects, .version = 1};
     const uint64_t misfit_count = machine->checks->summary.misfit_count;
-    int err = machine->kind->apply(machine->state, &entry, NULL);
+    cake__group_outcome_t resolved = *outcome;
+    cake__buf_t results = {.alloc = machine->alloc};
+    if (cake__results_have_references(outcome->results)) {
+        cake__references_resolve(outcome->results, machine->kind, machine->state, &results);
+        resolved.results = cake__buf_slice(&results);
+    }
+    int err = results.err != 0 ? results.err : machine->kind->apply(machine->state, &entry, NULL);
     if (err == 0)
-        err = cake__group_machine_record(machine, request, outcome);
+        err = cake__group_machine_record(machine, request, &resolved);
+    cake__buf_free(&results);
     if (err == 0)
         compare_state(machine, request, misfit_count);
     return err;

@@ -225,6 +225,8 @@ void cake__group_on_reply(cake_groups_t *groups, uint64_t group_id, cake_slice_t
 
 /* speculation.c and executor.c. These functions require replica->speculation, except for the one that drops. */
 void cake__replica_queue_execution(cake__group_replica_t *replica, const cake__group_request_t *request);
+/* Fills in the members that describe the state, for the first item of a request from this node. */
+cake__execution_t cake__replica_describe_execution(const cake__group_replica_t *replica, uint16_t node_id);
 void cake__replica_execute(cake__group_replica_t *replica);
 void cake__replica_drop_slots(cake__group_replica_t *replica);
 void cake__replica_publish_effects(cake__group_replica_t *replica, const cake__group_outcome_t *outcome);

@@ -244,6 +244,12 @@ static void dispatch_to_group(cake_group_t *group, cake__group_peer_t *peer, uns
     case CAKE__GROUP_PROGRESS:
         cake__feed_on_progress(group, peer, body);
         break;
+    case CAKE__GROUP_PROBE:
+        cake__replica_reads_on_probe(group, peer, body);
+        break;
+    case CAKE__GROUP_ECHO:
+        cake__replica_reads_on_echo(group, peer, body);
+        break;
     default:
         break;
     }

@@ -77,6 +77,8 @@ typedef enum cake__group_record_kind {
     CAKE__GROUP_LISTEN,    /* The sender asks for a PROGRESS record, and possibly for effects (feed.h). */
     CAKE__GROUP_PROGRESS,  /* The sender reports the number of its latest effects (feed.h). */
     CAKE__GROUP_RECEIPT,   /* The sender asks for a receipt for its earlier records, or gives one (stream.c). */
+    CAKE__GROUP_PROBE,     /* The sender asks for an ECHO record, in order to read its own replica (replica_reads.h). */
+    CAKE__GROUP_ECHO,      /* The sender reports its term, and a leader also its commit index (replica_reads.h). */
 } cake__group_record_kind_t;
 
 /* A descriptor is fixed when its group is created. A *tombstone* has the ID 0 and no members after that one. */

@@ -15,6 +15,7 @@ int cake__executor_attach(cake__executor_t *executor, cake_groups_t *groups, con
     executor->feed.attached_ns = cake__now_ns(groups->env);
     if (cake__group_is_database(executor->group))
         groups->database = executor->group;
+    cake__replica_reads_init(&executor->reads);
     cake__buf_init(&executor->feed.leases, groups->alloc);
     cake__group_touch(executor->group);
     return 0;
@@ -74,6 +75,7 @@ void cake__executor_detach(cake__executor_t *executor)
     cake_group_t *group = executor->group;
     if (group == NULL)
         return;
+    cake__replica_reads_release(group);
     executor->group = NULL;
     group->executor = NULL;
     if (group->groups->database == group)

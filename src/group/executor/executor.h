@@ -21,6 +21,7 @@
 #include "base/bytes.h"
 #include "env/env.h"
 #include "group/executor/feed.h"
+#include "group/executor/replica_reads.h"
 #include "register/voters.h"
 
 #define CAKE__EXECUTED_KINDS    "datacake."
@@ -53,6 +54,10 @@ typedef struct cake__execution {
     bool is_first;      /* The item is the first one of its request. */
     bool is_split;      /* The name belongs to two groups, so the item must not write. */
     bool is_on_worker;  /* The item may take long. If it is postponed nevertheless, it starts over. */
+    /* The item runs on the replica of its own node (replica_reads.h), by the leader's clock. If the item would have
+     * effects, the executor must change nothing and postpone it. */
+    bool is_on_replica;
+    uint64_t wall_ms;
     /* If full_disk is set, the effects of the request may add at most room_bytes of data. Deletes are always allowed.
      * The string is the error for an item that adds more. */
     const char *full_disk;
@@ -63,6 +68,8 @@ typedef struct cake__execution {
      * another number of bytes here. The length 0 allows the item to run again, and any other prefix must be a valid
      * result. The client gets the logged version only if the leader's own reply does not arrive first. */
     size_t *logged_len;
+    cake__buf_t *references; /* Unless it is NULL, the executor may call cake__reference_add (references.h). */
+    unsigned position;       /* This many items of the request precede the item. */
 } cake__execution_t;
 
 /* With any outcome, the executor must have appended the effects of every change that it has made to the state. */
@@ -125,6 +132,7 @@ struct cake__executor {
     const cake__shard_locker_t *locker;          /* This may be NULL. */
     cake_group_t *group;
     cake__feed_t feed;
+    cake__replica_reads_t reads;
     cake__gathering_t gathering;
     uint64_t history;    /* This number identifies the history of the latest effects. It is 0 before the first ones. */
     bool avoids_leading; /* The node leads only if no other member can. */

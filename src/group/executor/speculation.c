@@ -1,4 +1,5 @@
 /* speculation.c runs the requests for an executor on the leader, and releases their replies. See executor.h. */
+#include "group/executor/references.h"
 #include "group/replica.h"
 #include "node/features.h"
 
@@ -43,6 +44,7 @@ typedef struct attempt {
     cake__buf_t effects;
     cake__buf_t logged; /* The log gets these bytes instead of the first `abridged` bytes of the results. */
     size_t abridged;
+    cake__buf_t references;
     unsigned item_count; /* This many items have run. */
     bool may_repeat;     /* The client understands CAKE__GROUP_REPEAT. */
     bool is_refused;     /* The voters disagree on the time, so no item runs. */
@@ -132,25 +134,29 @@ void cake__replica_queue_execution(cake__group_replica_t *replica, const cake__g
 
 /* ---- Attempts ---------------------------------------------------------------------------------------------------- */
 
+cake__execution_t cake__replica_describe_execution(const cake__group_replica_t *replica, uint16_t node_id)
+{
+    const bool is_first_history =
+        !replica->speculation->has_predecessor && cake__replica_history(replica) == replica->group->id;
+    return (cake__execution_t){.history = is_first_history ? 0 : cake__replica_history(replica),
+                               .state = replica->machine.state,
+                               .number = replica->machine.command_count,
+                               .node_id = node_id,
+                               .term = replica->raft.hard.term,
+                               .batch_bytes = replica->group->groups->peers->limits.batch_bytes,
+                               .is_first = true,
+                               .is_split = replica->group->is_split};
+}
+
 static void prepare_execution(attempt_t *attempt)
 {
     const cake__group_replica_t *replica = attempt->job.replica;
-    const uint64_t room_bytes = cake__replica_room(replica, attempt->full_disk);
-    const bool is_first_history =
-        !replica->speculation->has_predecessor && cake__replica_history(replica) == replica->group->id;
-    attempt->logged.alloc = replica->group->groups->alloc;
+    attempt->logged.alloc = attempt->references.alloc = replica->group->groups->alloc;
     attempt->may_repeat =
         cake__node_understands(replica->group->groups->node, attempt->request.node_id, CAKE__FEATURE_BOUNDS);
-    attempt->execution = (cake__execution_t){.history = is_first_history ? 0 : cake__replica_history(replica),
-                                             .state = replica->machine.state,
-                                             .number = replica->machine.command_count,
-                                             .node_id = attempt->request.node_id,
-                                             .term = attempt->request.term,
-                                             .batch_bytes = replica->group->groups->peers->limits.batch_bytes,
-                                             .is_first = true,
-                                             .is_split = replica->group->is_split,
-                                             .full_disk = attempt->full_disk[0] != '\0' ? attempt->full_disk : NULL,
-                                             .room_bytes = room_bytes};
+    attempt->execution = cake__replica_describe_execution(replica, attempt->request.node_id);
+    attempt->execution.room_bytes = cake__replica_room(replica, attempt->full_disk);
+    attempt->execution.full_disk = attempt->full_disk[0] != '\0' ? attempt->full_disk : NULL;
 }
 
 /* Shortens the logged version of the latest result, whose header is at `start`, to `len` bytes. */
@@ -188,6 +194,7 @@ static void run_items(attempt_t *attempt, bool is_on_worker)
     execution.is_on_worker = is_on_worker;
     execution.result = results;
     execution.effects = &attempt->effects;
+    execution.references = &attempt->references;
     size_t logged_len;
     execution.logged_len = &logged_len;
     do {
@@ -209,6 +216,7 @@ static void run_items(attempt_t *attempt, bool is_on_worker)
             abridge_result(attempt, start, attempt->effects.len == effects_len ? 0 : logged_len);
         }
         execution.is_first = false;
+        execution.position++;
         attempt->item_count++;
     } while (!is_on_worker && results->err == 0 && results->len + attempt->effects.len < execution.batch_bytes);
 }
@@ -224,11 +232,11 @@ static void refuse_items(attempt_t *attempt)
 
 /* Appends effects that the state already includes. After an error, the state has to be rebuilt. */
 static int log_effects(cake__group_replica_t *replica, cake__group_request_t header, cake_slice_t results,
-                       cake_slice_t effects)
+                       cake_slice_t logged_results, cake_slice_t effects)
 {
     cake_groups_t *groups = replica->group->groups;
-    const cake__group_outcome_t outcome = {replica->machine.command_count + 1, results, effects};
-    const size_t capacity = ENTRY_HEADER_BYTES + results.len + effects.len;
+    cake__group_outcome_t outcome = {replica->machine.command_count + 1, results, effects};
+    const size_t capacity = ENTRY_HEADER_BYTES + logged_results.len + effects.len;
     cake__buf_t entry = {.data = cake__malloc(groups->alloc, capacity), .capacity = capacity, .alloc = groups->alloc};
     int err = entry.data == NULL ? CAKE_ENOMEM : cake__group_machine_record(&replica->machine, &header, &outcome);
     if (err != 0) {
@@ -236,6 +244,7 @@ static int log_effects(cake__group_replica_t *replica, cake__group_request_t hea
         return err;
     }
     header.items = cake__slice(NULL, 0);
+    outcome.results = logged_results;
     cake__group_machine_sign(&replica->machine, &header);
     cake__group_entry_encode(groups, &header, &entry);
     cake__group_outcome_encode(&outcome, &entry);
@@ -255,7 +264,7 @@ static int log_effects(cake__group_replica_t *replica, cake__group_request_t hea
 static int log_own_effects(cake__group_replica_t *replica, cake_slice_t effects)
 {
     const cake__group_request_t header = {CAKE__GROUP_EXECUTE, .generation = 1, .term = replica->raft.hard.term};
-    return log_effects(replica, header, cake__slice(NULL, 0), effects);
+    return log_effects(replica, header, cake__slice(NULL, 0), cake__slice(NULL, 0), effects);
 }
 
 static int log_attempt(attempt_t *attempt)
@@ -266,7 +275,12 @@ static int log_attempt(attempt_t *attempt)
     if (attempt->outcome == CAKE__POSTPONED)
         return log_own_effects(replica, effects);
     attempt->generation = attempt->request.generation;
-    return log_effects(replica, attempt->request, results_for_log(attempt), effects);
+    const cake_slice_t results = results_for_log(attempt);
+    cake__buf_t shortened = {.alloc = attempt->references.alloc};
+    const int err = log_effects(replica, attempt->request, results,
+                                cake__references_insert(results, &attempt->references, &shortened), effects);
+    cake__buf_free(&shortened);
+    return err;
 }
 
 /* An outcome that fits into no entry or reply is undone, and each of its items fails with CAKE_ETOOBIG. */
@@ -356,6 +370,7 @@ static void free_buffers(attempt_t *attempt)
     cake__buf_free(&attempt->results);
     cake__buf_free(&attempt->effects);
     cake__buf_free(&attempt->logged);
+    cake__buf_free(&attempt->references);
 }
 
 static void run_on_worker(void *attempt)

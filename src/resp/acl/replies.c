@@ -1,6 +1,9 @@
 #include "resp/acl/replies.h"
 
-#define HASH_TEXT_LEN ((size_t)2 * CAKE__ACL_DIGEST_LEN)
+#include <stdio.h>
+
+#define STALENESS_TEXT_MAX sizeof "max-staleness=4294967295"
+#define HASH_TEXT_LEN      ((size_t)2 * CAKE__ACL_DIGEST_LEN)
 
 static cake_slice_t hash_text(const cake__acl_user_t *user, size_t index, char out[HASH_TEXT_LEN])
 {
@@ -8,6 +11,13 @@ static cake_slice_t hash_text(const cake__acl_user_t *user, size_t index, char o
     for (size_t i = 0; i < HASH_TEXT_LEN; i++)
         out[i] = "0123456789abcdef"[i % 2 == 0 ? digest[i / 2] >> 4 : digest[i / 2] & 15];
     return cake__slice(out, HASH_TEXT_LEN);
+}
+
+/* Returns NULL for a user whose reads are linearizable. */
+static const char *staleness_text(const cake__acl_user_t *user, char out[STALENESS_TEXT_MAX])
+{
+    (void)snprintf(out, STALENESS_TEXT_MAX, "max-staleness=%u", (unsigned)user->max_staleness_ms);
+    return user->max_staleness_ms != 0 ? out : NULL;
 }
 
 static void reply_selector(const cake__reply_t *reply, const cake__acl_selector_t *selector)
@@ -22,7 +32,9 @@ static void reply_selector(const cake__reply_t *reply, const cake__acl_selector_
 
 void cake__acl_reply_user(const cake__reply_t *reply, const cake__acl_user_t *user)
 {
-    const char *const flags[] = {user->is_on ? "on" : "off", user->needs_no_password ? "nopass" : NULL};
+    char staleness[STALENESS_TEXT_MAX];
+    const char *const flags[] = {user->is_on ? "on" : "off", user->needs_no_password ? "nopass" : NULL,
+                                 staleness_text(user, staleness)};
     const size_t password_count = user->passwords.len / CAKE__ACL_DIGEST_LEN;
     cake__reader_t reader = cake__reader(user->permissions.data, user->permissions.len);
     cake__acl_selector_t selector = {0};
@@ -30,9 +42,11 @@ void cake__acl_reply_user(const cake__reply_t *reply, const cake__acl_user_t *us
     size_t count = 0;
     cake__reply_map(reply, 6);
     cake__reply_text(reply, "flags");
-    cake__reply_set(reply, user->needs_no_password ? 2 : 1);
-    for (size_t i = 0; i < CAKE_COUNT_OF(flags) && flags[i] != NULL; i++)
-        cake__reply_text(reply, flags[i]);
+    cake__reply_set(reply, 1 + (size_t)(flags[1] != NULL) + (flags[2] != NULL));
+    for (size_t i = 0; i < CAKE_COUNT_OF(flags); i++) {
+        if (flags[i] != NULL)
+            cake__reply_text(reply, flags[i]);
+    }
     cake__reply_text(reply, "passwords");
     cake__reply_array(reply, password_count);
     for (size_t i = 0; i < password_count; i++)
@@ -60,9 +74,11 @@ void cake__acl_put_line(cake__buf_t *text, const cake__acl_user_t *user)
 {
     cake__reader_t reader = cake__reader(user->permissions.data, user->permissions.len);
     cake__acl_selector_t selector;
-    char hash[HASH_TEXT_LEN];
+    char hash[HASH_TEXT_LEN], staleness[STALENESS_TEXT_MAX];
     cake__put_text(text, "user %.*s %s %s", CAKE__QUOTED(user->name), user->is_on ? "on" : "off",
                    user->needs_no_password ? "nopass " : "");
+    if (staleness_text(user, staleness) != NULL)
+        put_rules(text, cake__slice_str(staleness));
     for (size_t i = 0; i < user->passwords.len / CAKE__ACL_DIGEST_LEN; i++) {
         cake__put_u8(text, '#');
         put_rules(text, hash_text(user, i, hash));

@@ -7,12 +7,14 @@
 #include "resp/acl/check.h"
 #include "resp/commands/args.h"
 #include "resp/commands/registry.h"
+#include "resp/protocol/request.h"
 #include "storage/storage.h"
 
 #define TARGET_MAX 96u /* The limit applies to "command|subcommand". */
 
 #define BAD_SYNTAX "Syntax error"
 #define BAD_NAME   "Unknown command or category name in ACL"
+#define STALENESS  "max-staleness="
 #define NO_MEMORY  "out of memory"
 
 /* The functions that apply a rule return NULL, or the reason why the rule is refused. */
@@ -360,8 +362,25 @@ static const char *apply_password_rules(user_draft_t *draft, cake_slice_t rules)
 
 /* ---- One user ---------------------------------------------------------------------------------------------------- */
 
+bool cake__acl_is_staleness_rule(cake_slice_t rule)
+{
+    return rule.len >= strlen(STALENESS) && cake__arg_is(cake__slice(rule.data, strlen(STALENESS)), STALENESS);
+}
+
+static const char *apply_staleness_rule(user_draft_t *draft, cake_slice_t rule)
+{
+    int64_t ms;
+    _Static_assert(CAKE__MAX_STALENESS_MS == 3600000, "the message names the limit");
+    if (!cake__resp_integer(skip(rule, strlen(STALENESS)), &ms) || ms < 0 || ms > CAKE__MAX_STALENESS_MS)
+        return "The staleness must be a number of milliseconds from 0 to 3600000";
+    draft->user.max_staleness_ms = (uint32_t)ms;
+    return NULL;
+}
+
 static const char *apply_user_rule(user_draft_t *draft, cake_slice_t rule)
 {
+    if (cake__acl_is_staleness_rule(rule))
+        return apply_staleness_rule(draft, rule);
     if (cake__acl_is_password_rule(rule))
         return apply_password_rule(draft, rule);
     if (cake__arg_is(rule, "skip-sanitize-payload"))
@@ -376,6 +395,7 @@ static const char *apply_user_rule(user_draft_t *draft, cake_slice_t rule)
     } else if (cake__arg_is(rule, "reset")) {
         draft->user.is_on = draft->user.needs_no_password = false;
         draft->digest_count = draft->selectors.len = 0;
+        draft->user.max_staleness_ms = 0;
         selector_reset(&draft->root);
     } else if (rule.len > 0 && !cake__arg_is(rule, "sanitize-payload") && !cake__arg_is(rule, "alldbs")) {
         return apply_selector_rule(&draft->root, draft->table, rule);

@@ -40,6 +40,8 @@ bool cake__acl_apply(const cake__acl_set_t *set, const cake__acl_edit_t *edit, u
                      cake__buf_t *out, cake__acl_outcome_t *outcome);
 /* Returns whether the rule adds or removes one password. */
 bool cake__acl_is_password_rule(cake_slice_t rule);
+/* Returns whether the rule is "max-staleness=MILLISECONDS". */
+bool cake__acl_is_staleness_rule(cake_slice_t rule);
 /* Stores an error in the outcome, and returns false. */
 bool cake__acl_fail(cake__acl_outcome_t *outcome, const char *format, ...) CAKE_PRINTF(2, 3);
 

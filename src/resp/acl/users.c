@@ -8,6 +8,7 @@
 #define FORMAT           1u
 #define FLAG_ON          1u
 #define FLAG_NO_PASSWORD 2u
+#define FLAG_STALENESS   4u
 #define ALL_PERMISSIONS  "\5+@all\2~*\2&*"
 
 const cake__acl_user_t cake__acl_initial_default = {.name = {CAKE__ACL_DEFAULT, sizeof CAKE__ACL_DEFAULT - 1},
@@ -41,11 +42,14 @@ void cake__acl_put_ticket(cake__buf_t *out, cake_slice_t name, cake_slice_t perm
 void cake__acl_put_user(cake__buf_t *out, const cake__acl_user_t *user)
 {
     cake__acl_put_ticket(out, user->name, user->permissions);
-    cake__put_u8(out, (uint8_t)((user->is_on ? FLAG_ON : 0) | (user->needs_no_password ? FLAG_NO_PASSWORD : 0)));
+    cake__put_u8(out, (uint8_t)((user->is_on ? FLAG_ON : 0) | (user->needs_no_password ? FLAG_NO_PASSWORD : 0) |
+                                (user->max_staleness_ms != 0 ? FLAG_STALENESS : 0)));
     cake__put_u64(out, user->created);
     cake__put_varint(out, user->revocations);
     cake__put_u64(out, user->revoked_ms);
     cake__put_string(out, user->passwords);
+    if (user->max_staleness_ms != 0)
+        cake__put_u32(out, user->max_staleness_ms);
 }
 
 bool cake__acl_next_selector(cake__reader_t *permissions, cake__acl_selector_t *out)
@@ -98,12 +102,15 @@ static bool get_user(cake__reader_t *reader, cake__acl_user_t *user)
     user->revocations = cake__get_varint(reader);
     user->revoked_ms = cake__get_u64(reader);
     user->passwords = cake__get_string(reader, (size_t)CAKE__ACL_PASSWORDS_MAX * CAKE__ACL_DIGEST_LEN);
+    user->max_staleness_ms = (flags & FLAG_STALENESS) != 0 ? cake__get_u32(reader) : 0;
     user->is_unrestricted = cake__slice_has_prefix(user->permissions, cake__acl_initial_default.permissions);
     cake__reader_t permissions = cake__reader(user->permissions.data, user->permissions.len);
     for (cake__acl_selector_t selector; cake__acl_next_selector(&permissions, &selector);)
         continue;
     return reader->err == 0 && permissions.err == 0 && user->name.len > 0 && user->permissions.len > 0 &&
-           flags <= (FLAG_ON | FLAG_NO_PASSWORD) && user->passwords.len % CAKE__ACL_DIGEST_LEN == 0;
+           flags <= (FLAG_ON | FLAG_NO_PASSWORD | FLAG_STALENESS) && user->max_staleness_ms <= CAKE__MAX_STALENESS_MS &&
+           ((flags & FLAG_STALENESS) == 0 || user->max_staleness_ms != 0) &&
+           user->passwords.len % CAKE__ACL_DIGEST_LEN == 0;
 }
 
 /* Checks the bytes, and fills in the revision and the count. The array is filled in too, unless it is NULL. */

@@ -7,10 +7,12 @@
  * The register, the local copy and the messages between nodes share one encoding. Strings have a varint length.
  *
  *      set           format u8 | revision u64 | users, sorted by name
- *      user          ticket | flags u8 | created u64 | revocations varint | revoked_ms u64 | passwords
+ *      user          ticket | flags u8 | created u64 | revocations varint | revoked_ms u64 | passwords | staleness
  *      ticket        0 u8 | name | 0 u8 | permissions
  *      permissions   the root selector, and then any further selectors
  *      selector      commands | keys | channels
+ *
+ * The staleness is a u32 that exists only if a flag says so. It requires CAKE__FEATURE_PIPELINES.
  *
  * The three strings of a selector are rules in their canonical form, separated by spaces, as ACL GETUSER shows them:
  * "-@all +get +@hash -hdel", "~cart:* %R~price:*" and "&news". check.c interprets these strings directly, so a node can
@@ -28,6 +30,7 @@
 #define CAKE__ACL_SET_MAX         (512u << 10) /* The limit applies to the encoded set. */
 #define CAKE__ACL_TICKET_MAX      (CAKE__ACL_NAME_MAX + CAKE__ACL_PERMISSIONS_MAX + 8u)
 #define CAKE__ACL_DIGEST_LEN      32u
+#define CAKE__MAX_STALENESS_MS    3600000u
 #define CAKE__ACL_DEFAULT         "default"
 
 typedef struct cake__acl_selector {
@@ -42,11 +45,12 @@ typedef struct cake__acl_user {
     cake_slice_t name; /* A zero byte follows the name. */
     bool is_on;
     bool needs_no_password;
-    bool is_unrestricted;   /* The permissions allow everything. The encoding omits this member. */
-    uint64_t created;       /* This revision has created the user. A deleted and recreated user is another user. */
-    uint64_t revocations;   /* This many changes have made a valid login invalid. */
-    uint64_t revoked_ms;    /* The latest of those changes had this Unix time. */
-    cake_slice_t passwords; /* The bytes are the SHA-256 digests of the passwords. */
+    bool is_unrestricted;      /* The permissions allow everything. The encoding omits this member. */
+    uint64_t created;          /* This revision has created the user. A deleted and recreated user is another user. */
+    uint64_t revocations;      /* This many changes have made a valid login invalid. */
+    uint64_t revoked_ms;       /* The latest of those changes had this Unix time. */
+    uint32_t max_staleness_ms; /* The user's connections start with this value of CLIENT MAX-STALENESS. */
+    cake_slice_t passwords;    /* The bytes are the SHA-256 digests of the passwords. */
     cake_slice_t permissions;
     /* This configured default user (file.h) has no limits besides the denials, so the replicated permissions apply if
      * the user is composed. The encoding omits this member. */

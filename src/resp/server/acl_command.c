@@ -6,6 +6,7 @@
 #include "resp/session/rights.h"
 #include "resp/session/tracking.h"
 #include "storage/storage.h"
+#include "store/frontend.h"
 
 #define PASSWORD_BITS_MAX 4096
 #define LOG_COUNT         10 /* ACL LOG returns this many entries by default. */
@@ -39,6 +40,20 @@ static bool changes_replicated_parts(const cake__resp_server_t *server, const ca
     return is_allowed;
 }
 
+/* Returns false after an error reply if a node could not read the changed users. */
+static bool check_versions(cake__resp_call_t *call, const cake__acl_edit_t *edit)
+{
+    char lacking[CAKE__STORE_LACKING_TEXT];
+    for (size_t i = 1; edit->verb == CAKE__ACL_SET_USER && i < edit->count; i++) {
+        if (cake__acl_is_staleness_rule(edit->words[i]) &&
+            cake__store_lacks(cake__session_of(call)->context->store, CAKE__FEATURE_PIPELINES, lacking)) {
+            cake__reply_error(&call->reply, "ERR a user cannot have max-staleness, because %s", lacking);
+            return false;
+        }
+    }
+    return true;
+}
+
 static void start_change(cake__resp_call_t *call, cake__acl_edit_t edit)
 {
     cake__session_t *session = cake__session_of(call);
@@ -49,6 +64,8 @@ static void start_change(cake__resp_call_t *call, cake__acl_edit_t edit)
         cake__reply_error(&call->reply, "ERR users cannot change in a transaction; send the command on its own");
         return;
     }
+    if (!check_versions(call, &edit))
+        return;
     for (size_t i = 0; i < (edit.verb == CAKE__ACL_SET_USER ? 1 : edit.count); i++) {
         if (cake__find_file_user(context, edit.words[i]) != NULL) {
             cake__reply_error(

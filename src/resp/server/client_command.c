@@ -77,6 +77,22 @@ static void run_switch(cake__resp_call_t *call)
     cake__reply_ok(&call->reply);
 }
 
+static void run_max_staleness(cake__resp_call_t *call)
+{
+    cake__session_t *session = cake__session_of(call);
+    int64_t ms;
+    if (call->argc == 2) {
+        cake__reply_integer(&call->reply, cake__max_staleness_ms(session));
+    } else if (call->argc > 3 || !cake__resp_integer(call->argv[2], &ms) || ms < 0 || ms > CAKE__MAX_STALENESS_MS) {
+        cake__reply_error(&call->reply, "ERR the staleness must be one number of milliseconds from 0 to %u",
+                          CAKE__MAX_STALENESS_MS);
+    } else {
+        session->has_max_staleness = true;
+        session->max_staleness_ms = (uint32_t)ms;
+        cake__reply_ok(&call->reply);
+    }
+}
+
 /* The client repeats the command while the reply is 0. The node catches up only in its unsharded keyspaces, which
  * include the functions. The voters of a shard check their own copies (modes/merging/scatter.c). */
 static void run_catch_up(cake__resp_call_t *call)
@@ -705,6 +721,8 @@ static const cake__command_t client_subcommands[] = {
      "(address|(filter value)...)", "Closes connections on all nodes.", .categories = ACL_ADMIN | ACL_CONNECTION},
     {"list", run_list, -2, CMD_ADMIN, GROUP_CONNECTION, NO_KEYS,
      "[filter value]...", "Describes the connections of all nodes.", .categories = ACL_ADMIN | ACL_CONNECTION},
+    {"max-staleness", run_max_staleness, -2, CMD_NO_BATCH, GROUP_CONNECTION, NO_KEYS,
+     "[milliseconds]", "Sets or returns how old the connection's reads in consistent databases may be."},
     {"no-evict", run_switch, 3, 0, GROUP_CONNECTION, NO_KEYS,
      "(ON|OFF)", "Exempts an admin's connection from the shared limit on buffers.",
      .categories = ACL_ADMIN | ACL_CONNECTION},

@@ -120,7 +120,7 @@ static void a_busy_leader_is_not_reported_as_unreachable(void **state)
 {
     pair_t *pair = *state;
     set_leader_busy(pair, true);
-    assert_contains(&pair->watcher, "GET k", "-NOREPLICAS the leader is reachable");
+    assert_contains(&pair->watcher, "DBSIZE", "-NOREPLICAS the leader is reachable");
     assert_contains(&pair->watcher, "SET k 1", "-UNCERTAIN the leader is reachable");
     set_leader_busy(pair, false);
     cluster_cut_off(&pair->site.test.voting.cluster, 2, true);

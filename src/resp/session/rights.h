@@ -24,6 +24,14 @@ static inline const char *cake__user_name(const cake__session_t *session)
     return session->access.user != NULL ? session->access.user->name.data : CAKE__ACL_DEFAULT;
 }
 
+/* Returns how old the state may be that a read in a consistent database sees. With 0, reads are linearizable. */
+static inline uint32_t cake__max_staleness_ms(const cake__session_t *session)
+{
+    if (session->has_max_staleness)
+        return session->max_staleness_ms;
+    return session->access.user != NULL ? session->access.user->max_staleness_ms : 0;
+}
+
 /* Returns the bytes that tell the leader of the consistent databases what the user may do. */
 static inline cake_slice_t cake__user_for_leader(const cake__session_t *session)
 {

@@ -155,6 +155,8 @@ typedef struct cake__session {
     bool keeps_idle_times;   /* CLIENT NO-TOUCH is on. */
     bool is_catching_up;     /* CLIENT CATCH-UP has not had its final reply. */
     uint64_t quorum_ns;      /* The latest CLIENT CATCH-UP began at this time. The value is 0 without one. */
+    bool has_max_staleness;  /* CLIENT MAX-STALENESS has replaced the user's value by the next member. */
+    uint32_t max_staleness_ms;
     char name[CAKE__CLIENT_NAME_MAX];
     uint64_t conversion; /* The batch of a conversion has CAKE__CONVERSION_BIT and its fence here. Others have 0. */
 

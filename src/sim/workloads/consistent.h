@@ -93,7 +93,8 @@ typedef struct cake__demand {
     bool is_abandoned;       /* The client has disconnected before its node could reach a leader. */
     uint32_t replies_before; /* This many replies, such as QUEUED, precede the reply that has the result. */
     uint32_t replies_after;
-    uint32_t duration_ms; /* This is a TTL or the timeout of a blocking command. A pop does not block if it is 0. */
+    uint32_t staleness_ms; /* The read accepts a state of this age, so it counts as sent that much earlier. */
+    uint32_t duration_ms;  /* This is a TTL or the timeout of a blocking command. A pop does not block if it is 0. */
 
     unsigned reads; /* This mask and the next one have a bit for each log. The reads come first. */
     unsigned appends;

@@ -97,19 +97,24 @@ static void add_script(cake__pipeline_t *pipeline, const cake__demand_t *demand)
                            run->sharded != NULL, key);
 }
 
-/* A single command in the second database stands between two SELECT commands, whose replies carry no result. */
+/* A single command in the second database stands between two SELECT commands, whose replies carry no result. A
+ * PING follows every third request, and must not end its item. */
 static void add_transaction(cake__pipeline_t *pipeline, cake__demand_t *demand)
 {
     const command_list_t list = list_commands(pipeline->run, demand);
-    const bool is_multi = demand->kind == CAKE__DEMAND_MULTI;
+    const bool is_multi = demand->kind == CAKE__DEMAND_MULTI, has_ping = demand->number % 3 == 0;
+    if (demand->staleness_ms != 0)
+        cake__pipeline_command(pipeline, "CLIENT MAX-STALENESS %u", (unsigned)demand->staleness_ms);
     if (is_multi)
         cake__pipeline_command(pipeline, "MULTI");
     for (size_t i = 0; i < list.count; i++)
         cake__pipeline_command(pipeline, "%s", list.lines[i]);
     if (is_multi)
         cake__pipeline_command(pipeline, "EXEC");
-    demand->replies_before = (uint32_t)(is_multi ? 1 + list.count : list.count / 2);
-    demand->replies_after = (uint32_t)(is_multi ? 0 : list.count / 2);
+    if (has_ping)
+        cake__pipeline_command(pipeline, "PING");
+    demand->replies_before = (uint32_t)(is_multi ? 1 + list.count : list.count / 2) + (demand->staleness_ms != 0);
+    demand->replies_after = (uint32_t)(is_multi ? 0 : list.count / 2) + has_ping;
 }
 
 static void add_cache_writes(cake__pipeline_t *pipeline, cake__demand_t *demand)
@@ -546,12 +551,26 @@ cake__pipeline_t *cake__pipeline_new(cake__consistent_run_t *run, cake__trial_no
     return pipeline;
 }
 
+/* Returns a tick that is at least this old. */
+static uint32_t find_old_tick(const cake__consistent_run_t *run, uint32_t age_ms)
+{
+    const uint64_t now_ns = cake__world_now_ns(run->trial->world);
+    for (uint32_t number = run->demand_count - 1; number > 0; number--) {
+        const cake__demand_t *demand = run->demands[number];
+        if (demand->staleness_ms == 0 && demand->sent_ns + age_ms * CAKE_NS_PER_MS <= now_ns)
+            return demand->sent_tick;
+    }
+    return 1;
+}
+
 cake__demand_t *cake__demand_new(cake__consistent_run_t *run, cake__trial_node_t *node, cake__demand_t demand)
 {
     CAKE_ASSERT(run->demand_count < CAKE__DEMANDS_MAX);
-    demand.number = run->demand_count++;
     demand.sent_ns = cake__world_now_ns(run->trial->world);
     demand.sent_tick = ++run->ticks;
+    if (demand.staleness_ms != 0)
+        demand.sent_tick = find_old_tick(run, demand.staleness_ms);
+    demand.number = run->demand_count++;
     demand.node = node;
     demand.starts = node->starts;
     return run->demands[demand.number] = memcpy(cake__sim_alloc(sizeof demand), &demand, sizeof demand);

@@ -161,6 +161,19 @@ void cake__send_any(cake__consistent_run_t *run, cake__trial_node_t *node, uint6
     cake__pipeline_send(pipeline, patience_ms);
 }
 
+/* A read that accepts an old state must still see the earlier write of its connection. */
+static void send_stale_read(cake__consistent_run_t *run, cake__trial_node_t *node)
+{
+    const unsigned log = 1u << draw_below(run, CAKE__LOGS);
+    cake__pipeline_t *pipeline = cake__pipeline_new(run, node);
+    if (draw_below(run, 3) == 0)
+        (void)cake__pipeline_add(pipeline, (cake__demand_t){.kind = CAKE__DEMAND_MULTI, .appends = log});
+    (void)cake__pipeline_add(
+        pipeline,
+        (cake__demand_t){.kind = CAKE__DEMAND_COMMAND, .staleness_ms = 16u << draw_below(run, 8), .reads = log});
+    cake__pipeline_send(pipeline, CAKE__PATIENCE_MS);
+}
+
 /* Random faults seldom expose a stale or uncommitted read. An isolated leader can serve a stale read until it steps
  * down. Followers with full disks confirm the leadership but not the writes, which a power cut then destroys. */
 static void aim_fault(cake__consistent_run_t *run, cake__trial_node_t *leader)
@@ -200,6 +213,8 @@ static void send_burst(void *arg, cake_sim_t *sim, uint16_t node_id, cake_node_t
     if ((run->kinds >> CAKE__DEMAND_SUBSCRIBE & 1) != 0 && draw_below(run, 25) == 0)
         (void)cake__send_alone(run, node, (cake__demand_t){.kind = CAKE__DEMAND_SUBSCRIBE},
                                draw_below(run, 2) == 0 ? 0 : 1 + draw_below(run, 3000));
+    if (draw_below(run, 4) == 0)
+        send_stale_read(run, node);
     for (uint32_t left = 1 + draw_below(run, 2); left > 0; left--, node = draw_node(run))
         cake__send_any(run, node, draw_below(run, 40) == 0 ? 1 + draw_below(run, 300) : CAKE__PATIENCE_MS);
 }

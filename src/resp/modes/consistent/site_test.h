@@ -30,6 +30,7 @@ typedef struct {
     char reply[128];   /* This is the beginning of the last reply. */
     uint8_t uses[128]; /* These bytes describe the keys that the commands have watched. */
     size_t uses_len;
+    uint64_t logged_bytes;
 } pipeline_t;
 
 static inline void open_redis(site_t *site, int id)

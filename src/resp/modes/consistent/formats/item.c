@@ -21,7 +21,8 @@ void cake__item_encode(const cake__item_t *item, cake__buf_t *out)
     cake__put_varint(out, item->protocol);
     cake__put_varint(out, item->keeps_idle_times);
     cake__put_varint(out, item->is_tracked);
-    cake__put_varint(out, (unsigned)item->is_monitored | (unsigned)item->has_one_db << 1);
+    cake__put_varint(out, (unsigned)item->is_monitored | (unsigned)item->has_one_db << 1 |
+                              (unsigned)item->has_transactions << 2);
     cake__put_varint(out, item->author);
     cake__put_varint(out, item->script_timeout_ms);
     cake__put_varint(out, item->count);
@@ -35,15 +36,16 @@ void cake__item_encode(const cake__item_t *item, cake__buf_t *out)
 bool cake__item_decode(cake_slice_t bytes, cake__item_t *out)
 {
     cake__reader_t reader = cake__reader(bytes.data, bytes.len);
-    out->type = (cake__item_type_t)get_below(&reader, CAKE__ITEM_FENCE + 1);
+    out->type = (cake__item_type_t)get_below(&reader, CAKE__ITEM_USAGE + 1);
     out->attempt = (cake__item_attempt_t)get_below(&reader, CAKE__ATTEMPT_FINAL + 1);
     out->db = get_below(&reader, CAKE_REDIS_DBS_MAX);
     out->protocol = get_below(&reader, 4);
     out->keeps_idle_times = get_below(&reader, 2) != 0;
     out->is_tracked = get_below(&reader, 2) != 0;
-    const unsigned flags = get_below(&reader, 4);
+    const unsigned flags = get_below(&reader, 8);
     out->is_monitored = (flags & 1) != 0;
     out->has_one_db = (flags & 2) != 0;
+    out->has_transactions = (flags & 4) != 0;
     out->author = cake__get_varint(&reader);
     out->script_timeout_ms = get_below(&reader, CAKE_REDIS_SCRIPT_TIMEOUT_MAX_MS + 1);
     out->count = cake__get_varint(&reader);
@@ -52,7 +54,7 @@ bool cake__item_decode(cake_slice_t bytes, cake__item_t *out)
     out->settings = cake__get_string(&reader, SIZE_MAX);
     out->resume = cake__get_string(&reader, SIZE_MAX);
     out->body = get_rest(&reader);
-    return reader.err == 0;
+    return reader.err == 0 && out->type != CAKE__ITEM_ENVELOPE;
 }
 
 void cake__item_result_encode(const cake__item_result_t *result, cake__buf_t *out)
@@ -81,6 +83,13 @@ bool cake__item_result_decode(cake_slice_t bytes, cake__item_result_t *out)
     while (reader.err == 0 && cake__reader_left(&reader) > 0)
         (void)cake__get_string(&reader, SIZE_MAX);
     return reader.err == 0;
+}
+
+uint64_t cake__item_result_own_number(const cake__item_result_t *result)
+{
+    cake__reader_t uses = cake__reader(result->uses.data, result->uses.len);
+    cake__key_read_t use;
+    return result->number + (cake__key_read_decode(&uses, &use) && !use.is_watched && use.precedes_effects);
 }
 
 void cake__key_read_encode(const cake__key_read_t *use, cake__buf_t *out)

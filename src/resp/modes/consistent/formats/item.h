@@ -8,6 +8,7 @@
 #include <datacake/redis.h>
 
 #include "base/bytes.h"
+#include "group/executor/replica_reads.h"
 
 typedef enum cake__item_type {
     CAKE__ITEM_COMMANDS,    /* The body is a pipeline in RESP. The leader runs at least its first command. */
@@ -18,6 +19,7 @@ typedef enum cake__item_type {
     CAKE__ITEM_REQUEST,       /* request.h describes the body and the reply. */
     CAKE__ITEM_FENCE,         /* fence.c describes the body and the reply. Version 0.3.0 returns an empty result. */
     CAKE__ITEM_ENVELOPE,      /* The rest of the item has the format of envelope.h. */
+    CAKE__ITEM_USAGE,         /* usage_report.c describes the body. The item requires CAKE__FEATURE_PIPELINES. */
 } cake__item_type_t;
 
 typedef enum cake__item_attempt {
@@ -35,6 +37,9 @@ typedef struct cake__item {
     bool is_tracked;       /* The client caches the keys that it reads. */
     bool is_monitored;     /* The client's node has a monitor. */
     bool has_one_db; /* See cake__caller_t. The flag is encoded as bit 1 of is_monitored. Version 0.3.0 rejects it. */
+    /* MULTI, its commands and EXEC count as one command of the pipeline, and get the reply of EXEC. The flag is encoded
+     * as bit 2 of is_monitored, and requires CAKE__FEATURE_PIPELINES. */
+    bool has_transactions;
     /* Unless it is 0, this number marks the effects, because the client ignores its own changes. With
      * CAKE__CONVERSION_BIT, the other bits are the fence that the item presents. */
     uint64_t author;
@@ -48,6 +53,10 @@ typedef struct cake__item {
      * of the node already wait for the keys of the first command. Version 0.3.0 ignores that byte. */
     cake_slice_t resume;
     cake_slice_t body;
+
+    /* The remaining members are not encoded. */
+    bool suits_replica; /* The item only reads, so the replica on the client's node may run it. */
+    cake__staleness_t staleness;
 } cake__item_t;
 
 typedef struct cake__item_result {
@@ -67,7 +76,10 @@ typedef struct cake__item_result {
 /* A client has read this key, and now watches or caches it. */
 typedef struct cake__key_read {
     bool is_watched;
-    bool exists;
+    union {
+        bool exists;           /* The watched key exists. */
+        bool precedes_effects; /* The item that has read the cached key has effects, which have the next number. */
+    };
     unsigned db;
     uint64_t version; /* The dataset had this version at the time of the read. */
     cake_slice_t key;
@@ -130,6 +142,8 @@ void cake__item_encode(const cake__item_t *item, cake__buf_t *out);
 bool cake__item_decode(cake_slice_t bytes, cake__item_t *out);
 void cake__item_result_encode(const cake__item_result_t *result, cake__buf_t *out);
 bool cake__item_result_decode(cake_slice_t bytes, cake__item_result_t *out);
+/* Returns the number of the effects that the item has seen or caused, unless its last command has blocked. */
+uint64_t cake__item_result_own_number(const cake__item_result_t *result);
 void cake__key_read_encode(const cake__key_read_t *use, cake__buf_t *out);
 /* Also returns false at the end. */
 bool cake__key_read_decode(cake__reader_t *reader, cake__key_read_t *out);

@@ -1,8 +1,10 @@
 /* machine.c presents a dataset as the state machine of a group. */
 #include <datacake/redis.h>
 
-#include "group/executor/executor.h"
+#include "group/executor/references.h"
 #include "resp/modes/consistent/formats/plan.h"
+#include "resp/modes/consistent/leader/runner.h"
+#include "storage/storage.h"
 #include "types/dataset/checksum.h"
 #include "types/dataset/snapshot.h"
 
@@ -27,11 +29,14 @@ static int apply_effects(void *state, const cake_entry_t *entry, cake_output_t *
     return cake__dataset_apply(state, entry->command);
 }
 
-static int summarize_dataset(void *state, cake_slice_t query, cake_output_t *result)
+static int query_dataset(void *state, cake_slice_t query, cake_output_t *result)
 {
     cake__dataset_t *dataset = state;
-    const cake_slice_t seed = cake__slice_str(CAKE__EXECUTED_SEED);
+    const cake_slice_t seed = cake__slice_str(CAKE__EXECUTED_SEED), value = cake__slice_str(CAKE__EXECUTED_VALUE);
     uint8_t summary[4 * sizeof(uint64_t)];
+    if (cake__slice_has_prefix(query, value))
+        return cake__reply_value_find(dataset, cake__slice((const char *)query.data + value.len, query.len - value.len),
+                                      result);
     if (query.len == seed.len + sizeof(uint64_t) && memcmp(query.data, seed.data, seed.len) == 0) {
         cake__dataset_seed(dataset, cake__load_le((const uint8_t *)query.data + seed.len, sizeof(uint64_t)));
         return 0;
@@ -79,7 +84,7 @@ static void release_view(void *view)
 #define DATASET_MACHINE(name)                                                                                          \
     {                                                                                                                  \
         .size = sizeof(cake_machine_t), .kind = (name), .create = create_dataset, .destroy = destroy_dataset,          \
-        .apply = apply_effects, .query = summarize_dataset, .save = save_view, .load = load_dataset,                   \
+        .apply = apply_effects, .query = query_dataset, .save = save_view, .load = load_dataset,                       \
         .freeze = freeze_dataset, .release = release_view, .is_nonblocking = true                                      \
     }
 

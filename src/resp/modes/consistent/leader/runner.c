@@ -21,8 +21,8 @@
 #define SHARDED_PROBLEM                                                                                                \
     "the database is sharded, so the command has not run; upgrade this node to version 0.4.0 or later"
 #define SMALL_GROWTH  (64u << 10)
-#define READS_SHARE   512u /* The reads before a write in one item return at most this fraction of an entry: 16 KiB. */
-#define ENTRY_BATCHES 8u   /* Effects of this many batches fill a log entry. */
+#define READS_SHARE   32u /* An item logs the replies of reads up to this fraction of an entry, which is 256 KiB. */
+#define ENTRY_BATCHES 8u  /* Effects of this many batches fill a log entry. */
 
 _Static_assert(ENTRY_BATCHES *CAKE__GROUP_BATCH_BYTES + CAKE__EFFECTS_MAX + CAKE__UNREAD_MAX + REPLY_MAX + TRACES_MAX <
                    CAKE__GROUP_COMMON_OUTCOME_MAX - CAKE__GROUP_BATCH_BYTES,
@@ -38,6 +38,8 @@ void cake__runner_begin_unit(cake__runner_t *runner)
     cake__txn_t *txn = &runner->context.txn;
     CAKE_ASSERT(!runner->shard_state.invocation.is_open); /* No unit begins inside the unit of a client. */
     runner->direct.command_start = runner->direct.effects.bytes.len;
+    if (runner->is_on_replica) /* The first change then fails before it reaches the dataset. */
+        runner->direct.effects.bytes.err = CAKE__PAUSED;
     runner->direct.effects.key_at = 0; /* Moves and prepared transactions read the effects of one unit. */
     runner->direct.budget = runner->given_budget = runner->is_on_worker ? SIZE_MAX : runner->loop_budget;
     runner->direct.db = runner->session.state.db;
@@ -260,6 +262,7 @@ static bool attempt_commands(cake__runner_t *runner, const cake__item_t *item, c
         (void)cake__runner_evict(runner);
         return true;
     }
+    runner->values.len = runner->kept_values_len;
     cake__buf_reuse(&runner->trace);
     cake__buf_reuse(&session->out);
     cake__buf_clear(&session->gaps);
@@ -293,7 +296,8 @@ static bool run_unit(cake__runner_t *runner, const cake__item_t *item, const cak
                        attempt_unit(runner, item, args, count));
 }
 
-static void keep_reply(cake__runner_t *runner)
+/* Returns how many bytes the log would need for the reply. */
+static size_t keep_reply(cake__runner_t *runner)
 {
     const bool has_trace = runner->trace.err == 0 && runner->traces.len + runner->trace.len <= TRACES_MAX;
     cake__put_string(&runner->traces, cake__slice(runner->trace.data, has_trace ? runner->trace.len : 0));
@@ -301,7 +305,11 @@ static void keep_reply(cake__runner_t *runner)
     cake__put_string(&runner->replies, cake__buf_slice(&runner->session.out));
     if (runner->session.out.err != 0)
         runner->replies.err = runner->session.out.err;
+    size_t len = runner->session.out.len;
+    if (runner->values.len > runner->kept_values_len && runner->replies.err == 0)
+        len -= cake__reply_values_keep(runner, runner->replies.len - len);
     cake__buf_reuse(&runner->session.out);
+    return len;
 }
 
 /* Prefetches the first keys of the next commands. Returns the length of those commands. */
@@ -324,15 +332,38 @@ static bool only_reads(cake__runner_t *runner, cake_slice_t name)
     return command == NULL || cake__has_no_effects(command);
 }
 
+/* The request holds MULTI, which has *used bytes. The function extends *used to the end of EXEC. */
+static int read_transaction(cake__resp_request_t *request, cake_slice_t left, size_t *used, cake__item_t *out)
+{
+    const uint8_t *bytes = left.data;
+    const size_t start = *used;
+    for (size_t len;; out->count++) {
+        const int err =
+            cake__resp_read(request, &cake__resp_widest_limits, cake__slice(bytes + *used, left.len - *used), &len);
+        if (err != 0 || request->argc == 0)
+            return err != 0 ? err : CAKE_EPARSE;
+        out->body = cake__slice(bytes + start, *used - start);
+        *used += len;
+        if (cake__arg_is(request->argv[0], "exec"))
+            return 0;
+    }
+}
+
+static void reply_unreadable(cake__runner_t *runner, int err)
+{
+    const cake__reply_t reply = cake__reply_to(&runner->session);
+    cake__reply_failure(&reply, err == CAKE_ENOMEM ? err : CAKE_EPARSE, NULL);
+    (void)keep_reply(runner);
+}
+
 /* A command that has only expired or evicted keys may run again, so the log does not need its reply. */
 static void keep_pipelined_reply(cake__runner_t *runner)
 {
-    const size_t start = runner->replies.len;
-    keep_reply(runner);
+    const size_t len = keep_reply(runner);
     if (runner->has_unit_written)
         runner->written_len = runner->replies.len;
     else
-        runner->read_len += runner->replies.len - start;
+        runner->read_len += len;
 }
 
 /* Returns false if the first command is postponed. A worker runs only one command. */
@@ -347,21 +378,27 @@ static bool run_pipeline(cake__runner_t *runner, const cake__item_t *item)
         const cake_slice_t left = cake__slice(body + at, item->body.len - at);
         if (at >= prefetched && item->count > 1 && cake__key_table_is_large(table))
             prefetched = at + prefetch_keys(table, left);
-        const int err = cake__resp_read(request, &cake__resp_widest_limits, left, &used);
+        int err = cake__resp_read(request, &cake__resp_widest_limits, left, &used);
+        const bool is_multi =
+            item->has_transactions && err == 0 && request->argc == 1 && cake__arg_is(request->argv[0], "multi");
+        cake__item_t transaction;
+        if (is_multi) {
+            transaction = (cake__item_t){CAKE__ITEM_TRANSACTION, .author = item->author};
+            err = read_transaction(request, left, &used, &transaction);
+        }
         if (err != 0 || request->argc == 0) {
-            const cake__reply_t reply = cake__reply_to(session);
             cake__resp_free(request);
             *request = (cake__resp_request_t){.alloc = runner->context.alloc};
-            if (at > 0)
-                break;
-            cake__reply_failure(&reply, err == CAKE_ENOMEM ? err : CAKE_EPARSE, NULL);
-            keep_reply(runner);
+            if (at == 0)
+                reply_unreadable(runner, err);
             break;
         }
         /* The log would need the replies of all reads that precede a write. */
-        if (runner->read_len > runner->entry_bytes / READS_SHARE && !only_reads(runner, request->argv[0]))
+        if (runner->read_len > runner->entry_bytes / READS_SHARE && !runner->is_on_replica &&
+            !only_reads(runner, request->argv[0]))
             break;
-        if (!run_unit(runner, item, request->argv, request->argc))
+        if (!(is_multi ? run_unit(runner, &transaction, NULL, 0)
+                       : run_unit(runner, item, request->argv, request->argc)))
             return at > 0;
         if (session->blocking.is_requested || cake__runner_has_refused(runner))
             break;
@@ -376,13 +413,17 @@ static bool run_pipeline(cake__runner_t *runner, const cake__item_t *item)
     return true;
 }
 
-static void list_uses(cake__runner_t *runner, cake__interest_kind_t kind)
+static void list_uses(cake__runner_t *runner, cake__interest_kind_t kind, bool has_effects)
 {
     CAKE_LIST_FOR_EACH(link, &runner->session.interests.lists[kind])
     {
         const cake__interest_t *interest = cake__interest_of_session(link);
-        cake__key_read_encode(&(cake__key_read_t){kind == CAKE__WATCHED, interest->existed, (unsigned)interest->db,
-                                                  runner->direct.dataset->version, interest->topic->name},
+        const bool flag = kind == CAKE__WATCHED ? interest->existed : has_effects;
+        cake__key_read_encode(&(cake__key_read_t){kind == CAKE__WATCHED,
+                                                  {flag},
+                                                  (unsigned)interest->db,
+                                                  runner->direct.dataset->version,
+                                                  interest->topic->name},
                               &runner->uses);
     }
     cake__interests_end(&runner->session, kind);
@@ -395,6 +436,7 @@ static bool run_for_client(cake__runner_t *runner, const cake__item_t *item)
     cake__resp_context_t *context = &runner->context;
     cake__session_t *session = &runner->session;
     const cake__reply_t reply = {&session->out, session->protocol = item->protocol};
+    const size_t effects_len = runner->direct.effects.bytes.len;
     bool has_run = true;
     const uint64_t limit_ms = cake__max_u64(item->script_timeout_ms, runner->script_timeout_ms);
     atomic_store_explicit(&context->script_timeout_ms, (int64_t)limit_ms, memory_order_relaxed);
@@ -421,12 +463,13 @@ static bool run_for_client(cake__runner_t *runner, const cake__item_t *item)
     else if (runner->direct.guard == NULL || cake__guard_admit_item(runner))
         has_run = item->type == CAKE__ITEM_COMMANDS ? run_pipeline(runner, item) : run_unit(runner, item, NULL, 0);
     if (!session->blocking.is_requested && (session->out.len > 0 || session->out.err != 0))
-        keep_reply(runner);
+        (void)keep_reply(runner);
     session->caller.is_overtaking = false;
     if (session->request.capacity > KEPT_ARGS_MAX)
         cake__resp_free(&session->request);
-    list_uses(runner, CAKE__WATCHED);
-    list_uses(runner, CAKE__CACHED);
+    cake__usage_report_end_command(runner);
+    list_uses(runner, CAKE__WATCHED, false);
+    list_uses(runner, CAKE__CACHED, runner->direct.effects.bytes.len > effects_len);
     session->user = NULL;
     session->access.user = context->access.open_user;
     return has_run;
@@ -463,7 +506,7 @@ static void run_for_node(cake__runner_t *runner, const cake__item_t *item)
         cake__put_varint(&runner->session.out, runner->fences[item->db]);
     else
         cake__dataset_status_encode(status, &runner->session.out);
-    keep_reply(runner);
+    (void)keep_reply(runner);
 }
 
 /* ---- Items ------------------------------------------------------------------------------------------------------- */
@@ -482,6 +525,12 @@ static void begin_request(cake__runner_t *runner, const cake__execution_t *execu
     runner->session.out.max = execution->is_on_worker
                                   ? cake__max_u64(REPLY_MAX, runner->direct.max_string_bytes + CAKE__UNREAD_MAX)
                                   : LOOP_REPLY_MAX;
+    runner->is_on_replica = execution->is_on_replica;
+    if (!execution->is_on_worker)
+        runner->may_refer =
+            !execution->is_on_replica && cake__store_understands(context->store, CAKE__FEATURE_PIPELINES);
+    runner->entry_version = runner->direct.dataset->version;
+    runner->referred_bytes = 0;
     runner->node_id = execution->node_id;
     runner->is_split = execution->is_split;
     runner->full_disk = execution->full_disk;
@@ -491,7 +540,7 @@ static void begin_request(cake__runner_t *runner, const cake__execution_t *execu
     runner->first_version = 0;
     runner->entry_bytes = ENTRY_BATCHES * execution->batch_bytes;
     context->phase.now_ns = cake__now_ns(context->store->env);
-    runner->wall_ms = cake__wall_ms(context->store->env);
+    runner->wall_ms = execution->is_on_replica ? execution->wall_ms : cake__wall_ms(context->store->env);
     cake__runner_load_settings(runner);
 }
 
@@ -518,8 +567,8 @@ static void write_result(cake__runner_t *runner, const cake__execution_t *execut
         execution->result->err = CAKE_ENOMEM;
 }
 
-/* The replies come last in a result, and the client sends the commands without a reply again. A result that blocks or
- * lists keys describes the whole pipeline, and cannot be shortened. */
+/* The replies come last in a result, and the client sends the commands without a reply again. A result that blocks
+ * describes the whole pipeline, and cannot be shortened. */
 static void omit_last_reads(const cake__runner_t *runner, const cake__execution_t *execution, size_t result_len)
 {
     if (runner->session.blocking.is_requested || execution->logged_len == NULL ||
@@ -527,7 +576,7 @@ static void omit_last_reads(const cake__runner_t *runner, const cake__execution_
         return;
     if (runner->written_len == 0)
         *execution->logged_len = 0;
-    else if (runner->written_len <= runner->replies.len && runner->uses.len == 0)
+    else if (runner->written_len <= runner->replies.len)
         *execution->logged_len = result_len - (runner->replies.len - runner->written_len);
 }
 
@@ -542,7 +591,7 @@ static void refuse_bare_item(cake__runner_t *runner, const cake__item_t *item)
                                    reply.out);
     else
         cake__reply_error(&reply, "MISCONF " SHARDED_PROBLEM);
-    keep_reply(runner);
+    (void)keep_reply(runner);
     if (runner->session.caller.resume.err != 0) /* Without the mark, the node would pass the error to its client. */
         runner->replies.err = CAKE_ENOMEM;
 }
@@ -553,20 +602,21 @@ static bool run_request(cake__runner_t *runner, const cake__item_t *item)
         return true;
     const bool has_run = run_unit(runner, item, NULL, 0);
     if (has_run && !cake__runner_has_refused(runner))
-        keep_reply(runner);
+        (void)keep_reply(runner);
     return has_run;
 }
 
 static bool run_item(cake__runner_t *runner, const cake__execution_t *execution, const cake__item_t *item)
 {
     cake__session_t *session = &runner->session;
-    cake__buf_t *const buffers[] = {&runner->replies, &runner->traces,         &runner->uses,
-                                    &session->out,    &session->caller.resume, &session->gaps};
+    cake__buf_t *const buffers[] = {&runner->replies,        &runner->traces, &runner->uses,  &session->out,
+                                    &session->caller.resume, &session->gaps,  &runner->values};
     const locale_t locale = uselocale(runner->context.c_locale);
     const size_t effects_len = execution->effects->len, result_start = execution->result->len;
     const bool is_of_client = item->type == CAKE__ITEM_COMMANDS || item->type == CAKE__ITEM_TRANSACTION;
     bool has_run = true;
     runner->written_len = SIZE_MAX;
+    runner->kept_values_len = 0;
     session->state.db = item->db;
     atomic_store_explicit(&runner->context.held_dbs, *runner->node_held_dbs & ~(1u << item->db), memory_order_relaxed);
     runner->direct.keeps_idle_times = item->keeps_idle_times;
@@ -580,6 +630,8 @@ static bool run_item(cake__runner_t *runner, const cake__execution_t *execution,
         has_run = run_request(runner, item);
     else if (item->type == CAKE__ITEM_ENVELOPE)
         has_run = cake__invocation_serve(runner);
+    else if (item->type == CAKE__ITEM_USAGE)
+        cake__usage_report_apply(runner, item->body);
     else
         run_for_node(runner, item);
     if (cake__runner_has_refused(runner) && !runner->shard_state.invocation.is_wrapped && runner->replies.len == 0 &&
@@ -587,16 +639,28 @@ static bool run_item(cake__runner_t *runner, const cake__execution_t *execution,
         refuse_bare_item(runner, item);
     if (item->settings.len > 0)
         cake__runner_load_settings(runner);
-    if (runner->direct.has_ranges && runner->direct.unlogged_work >= runner->loop_budget / SLOW_SHARE)
-        cake__effects_mark_slow(&runner->direct.effects);
-    *execution->effects = runner->direct.effects.bytes;
     (void)uselocale(locale);
     write_result(runner, execution,
-                 (is_of_client || item->type == CAKE__ITEM_ENVELOPE) && execution->effects->len > effects_len);
-    omit_last_reads(runner, execution, execution->result->len - result_start);
+                 (is_of_client || item->type == CAKE__ITEM_ENVELOPE) && runner->direct.effects.bytes.len > effects_len);
+    const size_t result_len = execution->result->len - result_start;
+    const bool has_large_values = has_run && execution->result->err == 0 && execution->references != NULL &&
+                                  cake__reply_values_report(runner, execution, result_len - runner->replies.len);
+    if (runner->direct.has_ranges &&
+        (has_large_values || runner->direct.unlogged_work >= runner->loop_budget / SLOW_SHARE))
+        cake__effects_mark_slow(&runner->direct.effects);
+    *execution->effects = runner->direct.effects.bytes;
+    omit_last_reads(runner, execution, result_len);
     for (size_t i = 0; i < CAKE_COUNT_OF(buffers); i++)
         cake__buf_reuse(buffers[i]);
     return has_run;
+}
+
+/* A follower's dataset changes between its reads, but the shard state depends only on the hidden database. */
+static void keep_shard_state(cake__runner_t *runner)
+{
+    const cake__dataset_t *dataset = runner->direct.dataset;
+    if (runner->meta_checksum == dataset->dbs[CAKE__DATASET_META]->checksum)
+        runner->shard_state.version = dataset->version;
 }
 
 cake__execution_outcome_t cake__runner_execute(cake__runner_t *runner, const cake__execution_t *execution)
@@ -604,8 +668,11 @@ cake__execution_outcome_t cake__runner_execute(cake__runner_t *runner, const cak
     cake__item_t item;
     if (execution->is_first)
         begin_request(runner, execution);
+    if (execution->is_first && execution->is_on_replica)
+        keep_shard_state(runner);
     if (execution->is_first || !runner->shard_state.is_valid)
         cake__shard_state_enter(runner, execution->term);
+    runner->meta_checksum = runner->direct.dataset->dbs[CAKE__DATASET_META]->checksum;
     if (!cake__invocation_begin(runner, execution->item, &item))
         return CAKE__EXECUTED;
     cake__dataset_pin(runner->direct.dataset, execution->item);
@@ -616,78 +683,13 @@ cake__execution_outcome_t cake__runner_execute(cake__runner_t *runner, const cak
     CAKE_ASSERT(!runner->shard_state.invocation.is_open);
     runner->shard_state.version = runner->direct.dataset->version;
     runner->shard_state.is_valid &= !runner->direct.dataset->is_broken;
+    runner->meta_checksum = runner->direct.dataset->dbs[CAKE__DATASET_META]->checksum;
+    if (execution->is_on_replica)
+        return has_run && !cake__runner_has_refused(runner) ? CAKE__EXECUTED : CAKE__POSTPONED;
     if (!has_run && execution->is_first && !execution->is_on_worker) /* The worker may return the largest string. */
         cake__executor_expect_copies(runner->executor, runner->context.store->env, runner->direct.max_string_bytes);
     return runner->direct.dataset->is_broken ? CAKE__STATE_BROKEN : has_run ? CAKE__EXECUTED : CAKE__POSTPONED;
 }
-
-/* ---- The mode of the runner's databases -------------------------------------------------------------------------- */
-
-/* Counts the keys of a read command as hits or misses, before the command runs. */
-static void count_lookups(const cake__resp_call_t *call)
-{
-    cake__statistics_t *statistics = &cake__session_of(call)->context->statistics;
-    const cake__direct_t *direct = call->txn->direct;
-    if (!cake__only_reads(call->command))
-        return;
-    const cake__key_table_t *table = &direct->dataset->dbs[direct->db]->objects;
-    if (call->command->keys[0].last == -1 && call->argc > 2 && cake__key_table_is_large(table))
-        cake__key_table_prefetch(table, call->argv + 1, (size_t)cake__min_u64(call->argc - 1, CAKE__PREFETCHED_KEYS));
-    for (size_t at = 0; (at = cake__next_key(call, at)) != 0;) {
-        const cake__object_t *object = cake__dataset_find(direct->dataset, direct->db, call->argv[at]);
-        const bool is_hit = object != NULL && !cake__has_expired(cake__object_expiry(object), call->txn->now_ms);
-        cake__stat_add(is_hit ? &statistics->keyspace_hits : &statistics->keyspace_misses, 1);
-    }
-}
-
-/* As in Redis, a script that has begun to write may finish even if memory is full. A full disk undoes the whole
- * script or transaction instead. */
-static bool admit_to_dataset(cake__resp_call_t *call)
-{
-    cake__direct_t *direct = call->txn->direct;
-    cake__direct_begin_command(direct);
-    if (direct->full_disk != NULL && cake__call_may_grow(call)) {
-        cake__direct_reject_growth(call->txn, direct->full_disk);
-        return cake__reject(call, "MISCONF the disk is full");
-    }
-    if (direct->is_full && cake__call_may_grow(call))
-        return cake__reject(call, CAKE__OVER_MAXMEMORY);
-    direct->is_full &= !cake__has_flag(call, CMD_WRITE);
-    direct->db = cake__session_of(call)->state.db;
-    if (direct->guard != NULL && !cake__guard_admit_command(call))
-        return false;
-    count_lookups(call);
-    return true;
-}
-
-static bool admit(cake__resp_call_t *call, const cake__resp_db_t *db)
-{
-    const bool needs_check =
-        (db->context->fenced_dbs | db->context->held_dbs) != 0 || cake__session_of(call)->conversion != 0;
-    return !needs_check || cake__fence_admit(call, cake__db_number(db));
-}
-
-static cake__db_settings_t report_settings(const cake__resp_db_t *db)
-{
-    return cake__dataset_settings(CAKE_CONTAINER_OF(db->context, cake__runner_t, context)->status.settings);
-}
-
-static uint64_t put_memory(const cake__resp_db_t *db, uint64_t resident_bytes, cake__buf_t *text)
-{
-    cake__dataset_put_memory(report_settings(db).max_memory, cake__dataset_bytes(db->context->txn.direct->dataset), 0,
-                             text);
-    return 0;
-}
-
-/* No dispatcher runs here, so the table has only the functions that commands and scripts need. */
-static const cake__mode_t runner_mode = {
-    .admit = admit,
-    .admit_nested = admit_to_dataset,
-    .record_nested = cake__nested_record,
-    .count_subscribers = cake__subscriptions_count,
-    .settings = report_settings,
-    .put_memory = put_memory,
-};
 
 /* ---- Lifetime ---------------------------------------------------------------------------------------------------- */
 
@@ -709,7 +711,7 @@ void cake__runner_use_dbs(cake__runner_t *runner, const cake__resp_context_t *co
             continue;
         const cake_redis_db_t from = {.number = i, .keyspace = context->dbs[i].keys.keyspace};
         cake__resp_db_t *db = cake__resp_context_add_db(&runner->context, &from);
-        db->mode = &runner_mode;
+        db->mode = &cake__runner_mode;
         db->capabilities = CAKE__DATASET_CAPABILITIES;
         runner->context.txn.db = &db->keys;
     }
@@ -737,6 +739,7 @@ cake__runner_t *cake__runner_new(const cake__runner_options_t *options)
     runner->loop_budget = LOOP_BUDGET;
     runner->keys_per_unit = KEYS_PER_UNIT;
     runner->replies.alloc = runner->trace.alloc = runner->traces.alloc = runner->uses.alloc = context->alloc;
+    runner->values.alloc = runner->usage_report.alloc = context->alloc;
     memcpy(runner->defaults, options->defaults, sizeof runner->defaults);
     cake__runner_use_dbs(runner, context, options->dbs);
     cake__direct_attach(&runner->context.txn, &runner->direct);
@@ -762,5 +765,7 @@ void cake__runner_free(cake__runner_t *runner)
     cake__buf_free(&runner->trace);
     cake__buf_free(&runner->traces);
     cake__buf_free(&runner->uses);
+    cake__buf_free(&runner->values);
+    cake__buf_free(&runner->usage_report);
     cake__free(alloc, runner);
 }

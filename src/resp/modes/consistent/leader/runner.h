@@ -10,7 +10,11 @@
  *   settings.c         the shared settings                import_clock.c   the clock during a migration
  *   subscribers.c      the subscribers of all nodes       fence.c          the fences of databases
  *   tracing.c          reporting nested commands          bgsave.c         requests for snapshots
- *   running_script.h   killing a script                   backup_check.c   whether a backup has all buckets */
+ *   running_script.h   killing a script                   backup_check.c   whether a backup has all buckets
+ *   admission.c        the checks before each command     reply_values.c   keeping large replies out of the log
+ *   usage_report.c     the keys that followers have read
+ *
+ * A follower uses its runner for the reads of its own clients (group/executor/replica_reads.h). */
 #ifndef CAKE_RESP_MODES_CONSISTENT_LEADER_RUNNER_H
 #define CAKE_RESP_MODES_CONSISTENT_LEADER_RUNNER_H
 
@@ -54,6 +58,7 @@ typedef struct cake__runner {
     bool is_durable;           /* The log and the snapshots of this node are on a disk. */
     uint64_t number;           /* The dataset included the effects up to this number before the current request. */
     bool is_on_worker;
+    bool is_on_replica;      /* Nothing may change, so an item that would have effects is postponed. */
     bool is_split;           /* The group is split, so keys expire, but nothing else may change. */
     uint64_t wall_ms;        /* The current request has begun at this time of the wall clock. */
     size_t work;             /* The current request has used this much of the budget of the event loop thread. */
@@ -77,6 +82,16 @@ typedef struct cake__runner {
     cake__buf_t traces;
     cake__buf_t replies;
     cake__buf_t uses;
+
+    bool may_refer;         /* The log may leave out the values in replies (reply_values.c). */
+    uint64_t entry_version; /* The dataset had this version before the current request. */
+    cake__buf_t values;     /* The replies of the current item repeat these values. */
+    size_t kept_values_len; /* The values after this length belong to the current unit. */
+    size_t referred_bytes;  /* The log leaves out this many bytes of the current request. */
+
+    cake__buf_t usage_report;
+    size_t unused_keys_at;  /* Unless it is 0, the keys of the current command begin at this offset of the report. */
+    uint64_t meta_checksum; /* The hidden database had this checksum after the latest item. */
 } cake__runner_t;
 
 static inline cake__runner_t *cake__runner_of(const cake__resp_call_t *call)
@@ -138,6 +153,26 @@ int cake__runner_end_unit(cake__runner_t *runner);
 void cake__runner_check_room(cake__runner_t *runner);
 /* Publishes a keyspace event for a key in the database of runner->direct. */
 void cake__runner_notify(cake__runner_t *runner, char class, const char *event, cake_slice_t key);
+
+/* admission.c */
+extern const cake__mode_t cake__runner_mode;
+
+/* reply_values.c */
+/* Notes that the command, which is about to run, may reply with the value of its first key. */
+void cake__reply_values_note(cake__runner_t *runner, const cake__resp_call_t *call, const cake__object_t *object);
+/* The reply of the unit is at this offset of runner->replies. Returns how many of its bytes the log leaves out. */
+size_t cake__reply_values_keep(cake__runner_t *runner, size_t reply_offset);
+/* The replies are at this offset of the item's result. Returns whether the followers need a worker for the values. */
+bool cake__reply_values_report(cake__runner_t *runner, const cake__execution_t *execution, size_t replies_offset);
+/* Writes the value with this name. Returns 0, CAKE_ENOTFOUND or the error of the output. */
+int cake__reply_value_find(const cake__dataset_t *dataset, cake_slice_t name, cake_output_t *out);
+
+/* usage_report.c */
+#define CAKE__USAGE_REPORT_MAX (256u << 10) /* A report of this size lists no further keys. */
+/* Notes a key that a command on a replica is about to read. The object is NULL for a miss. */
+void cake__usage_report_note(cake__runner_t *runner, cake_slice_t key, const cake__object_t *object);
+void cake__usage_report_end_command(cake__runner_t *runner);
+void cake__usage_report_apply(cake__runner_t *runner, cake_slice_t body);
 
 /* settings.c */
 /* Copies the settings, the numbers of keys and the size of a dataset into a status. The runner may be busy. */

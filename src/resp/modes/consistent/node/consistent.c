@@ -116,6 +116,7 @@ static void tick_shard(cake__shard_t *shard)
         shard->runner->status.quorum = cake__executor_quorum(&shard->executor);
     if (dataset != NULL && shard->number != CAKE__HOME)
         cake__saving_follow(shard, dataset);
+    cake__shard_report_usage(shard);
     start_maintenance(shard);
 }
 
@@ -161,7 +162,8 @@ cake__execution_outcome_t cake__consistent_execute(cake__executor_t *executor, c
     }
     shard->runner->number = execution->number;
     const cake__execution_outcome_t outcome = cake__runner_execute(shard->runner, execution);
-    if (outcome == CAKE__POSTPONED && !execution->is_on_worker && shard->number == CAKE__HOME)
+    if (outcome == CAKE__POSTPONED && !execution->is_on_worker && !execution->is_on_replica &&
+        shard->number == CAKE__HOME)
         cake__busy_watch(consistent);
     return outcome;
 }

@@ -8,6 +8,7 @@
  *   subscriptions.c  reporting the subscribers of this node   nested.c        the statistics of nested commands
  *   busy.h           BUSY errors and SCRIPT KILL              outage.c        the clients of a silent group
  *   saving.h         BGSAVE and LASTSAVE                      shard_check.h   what sharding would reject
+ *   lookahead.h      which commands share an item
  *
  * The functions here run on the event loop thread, and do nothing until the mode is open. */
 #ifndef CAKE_RESP_MODES_CONSISTENT_NODE_CONSISTENT_H
@@ -23,6 +24,7 @@ typedef struct cake__consistent_session {
     struct cake__forward *forward; /* The pointer is NULL until the session sends its first item (forward.c). */
     struct cake__inquiry *inquiry; /* The current command asks the leader about a long script (busy.h). */
     uint64_t admitted_command;     /* The command with this number, counting from 1, can no longer fail with BUSY. */
+    uint64_t wrote_ns;             /* The latest item that may have written has ended at this time. */
 } cake__consistent_session_t;
 
 #define CAKE__SWITCH_CHANNEL "+switch-master" /* Sentinel clients subscribe to this channel. */
@@ -57,8 +59,8 @@ bool cake__forward_is_in_flight(const cake__session_t *session);
 bool cake__forward_has_result(const cake__session_t *session);
 /* Sends the command and its pipeline. Returns true if the command has instead received an error reply. */
 bool cake__forward_command(cake__resp_call_t *call);
-/* Returns true if the command has its reply. Otherwise, the client either wants to wait or has to send again. */
-bool cake__forward_take(cake__resp_call_t *call);
+/* Continues a command that an item covers. CAKE__PROCEED means that the command has yet to be sent or run. */
+cake__outcome_t cake__forward_resume(cake__resp_call_t *call);
 /* Returns the number, counting from 1, of the last command that is on its way to the leader and may block, or 0. */
 uint64_t cake__forward_last_blocking(const cake__session_t *session);
 /* Resumes the clients whose replies have waited for writes that this node has now applied. */

@@ -1,7 +1,7 @@
 /* forward.c sends the commands of a client to the leader, and hands out the replies.
  *
- * A client has one item in flight, which includes the commands that it has pipelined. Its turn stops meanwhile, and
- * later meets the same commands again, each of which then takes its reply.
+ * A client has one item in flight, which includes the commands that it has pipelined (lookahead.h). Its turn stops
+ * meanwhile, and later meets the same commands again, each of which then takes its reply.
  *
  * A blocked command waits on this node, so it survives a change of the leader. It is sent again when one of its keys
  * has changed, and a last time when its timeout has passed.
@@ -22,12 +22,11 @@
 #include "resp/session/rights.h"
 #include "resp/session/multi.h"
 #include "resp/modes/consistent/node/forward.h"
+#include "resp/modes/consistent/node/lookahead.h"
 #include "resp/modes/consistent/shards/owners.h"
 #include "resp/session/tracking.h"
 #include "store/frontend.h"
 
-#define PIPELINE_COMMANDS 1024u
-#define PIPELINE_BYTES    (256u << 10)
 #define BLOCKING_DELAY_MS 10u
 #define PUSH_HOLD_MS      10u
 
@@ -60,8 +59,9 @@ static void end_hold(forward_t *forward)
 
 static bool is_applied(const forward_t *forward)
 {
-    return forward->route != NULL ? cake__route_is_applied(forward->route)
-                                  : forward->result.number <= forward->consistent->home.noted;
+    if (forward->route != NULL)
+        return cake__route_is_applied(forward->route);
+    return cake__item_result_own_number(&forward->result) <= forward->consistent->home.noted;
 }
 
 static void release_result(void *arg)
@@ -144,6 +144,8 @@ static void on_result(int err, cake_slice_t bytes, void *arg)
         free_forward(forward);
         return;
     }
+    if (!forward->only_reads)
+        forward->session->consistent->wrote_ns = cake__now_ns(forward->consistent->store->env);
     cake__buf_reuse(&forward->bytes);
     cake__put_bytes(&forward->bytes, bytes.data, bytes.len);
     const bool is_valid =
@@ -211,6 +213,8 @@ static int submit_item(forward_t *forward, const cake__item_t *item)
         const int err = cake__consistent_submit(forward->consistent, item, on_result, forward);
         if (err == 0)
             cake__group_client_allow_drop(forward->consistent->home.executor.group, is_item_abandoned);
+        if (err == 0 && item->suits_replica)
+            cake__replica_reads_adopt(forward->consistent->home.executor.group, item->staleness);
         return err;
     }
     cake__route_caller_t caller = {on_result, is_item_abandoned, forward, .awaits_commit = session->tracking.is_on};
@@ -226,50 +230,26 @@ static int submit_item(forward_t *forward, const cake__item_t *item)
 int cake__forward_item(cake__session_t *session, const cake__item_t *item, forward_stage_t stage)
 {
     cake__consistent_t *consistent = session->context->consistent;
+    forward_t *forward = session->consistent->forward;
     CAKE_ASSERT(!cake__forward_is_in_flight(session));
-    if (session->consistent->forward == NULL) {
-        if ((session->consistent->forward = cake__malloc(consistent->alloc, sizeof *session->consistent->forward)) ==
-            NULL)
+    if (forward == NULL) {
+        if ((forward = session->consistent->forward = cake__malloc(consistent->alloc, sizeof *forward)) == NULL)
             return CAKE_ENOMEM;
-        *session->consistent->forward =
-            (forward_t){.consistent = consistent, .session = session, .bytes.alloc = consistent->alloc};
+        *forward = (forward_t){.consistent = consistent, .session = session, .bytes.alloc = consistent->alloc};
     }
-    const int err = submit_item(session->consistent->forward, item);
-    session->consistent->forward->blocked_ns = item->attempt == CAKE__ATTEMPT_FIRST ? CAKE_NEVER : 0;
-    session->consistent->forward->stage = err == 0 ? stage : FORWARD_IDLE;
-    session->consistent->forward->is_optional = false;
-    session->consistent->forward->hold_ms = 0;
-    session->consistent->forward->is_unverified = is_unverified(session);
-    session->consistent->forward->is_overtaking = item->attempt == CAKE__ATTEMPT_FIRST && item->resume.len > 0;
-    session->consistent->forward->err = err;
-    session->consistent->forward->count = item->count;
-    session->consistent->forward->last_command = session->state.commands + item->count;
-    session->consistent->forward->history = consistent->home.executor.history;
+    forward->only_reads = item->suits_replica;
+    forward->err = submit_item(forward, item);
+    forward->blocked_ns = item->attempt == CAKE__ATTEMPT_FIRST ? CAKE_NEVER : 0;
+    forward->stage = forward->err == 0 ? stage : FORWARD_IDLE;
+    forward->is_optional = forward->has_yielded = false;
+    forward->hold_ms = 0;
+    forward->is_unverified = is_unverified(session);
+    forward->is_overtaking = item->attempt == CAKE__ATTEMPT_FIRST && item->resume.len > 0;
+    forward->is_transaction = item->type == CAKE__ITEM_TRANSACTION;
+    forward->count = forward->is_transaction ? 1 : item->count;
+    forward->history = consistent->home.executor.history;
     cake__waiter_begin_attempt(&session->waiter);
-    return err;
-}
-
-static bool may_be_pipelined(const cake__session_t *session, const cake__command_t *command)
-{
-    return command != NULL && (command->flags & CMD_NO_QUEUE) == 0 && cake__is_forwarded(session, command);
-}
-
-/* In Redis, a push serves the blocked clients before the next command runs. A pipeline therefore ends between a write
- * to a key for which clients of this node wait, and a pop from such a key. */
-typedef struct pipeline_fairness {
-    uint64_t pushed;
-    bool would_overtake;
-} pipeline_fairness_t;
-
-static bool is_fair(const cake__session_t *session, const cake__command_t *command, cake_slice_t key, size_t argc,
-                    pipeline_fairness_t *fairness)
-{
-    if ((command->flags & CMD_WRITE) == 0 || !cake__is_key_awaited(&session->context->waiters, key))
-        return true;
-    const bool pops = (command->flags & CMD_ATOMIC) != 0;
-    fairness->would_overtake = pops && fairness->pushed > 0;
-    fairness->pushed += pops ? 0 : cake__max_u64(argc, 3) - 2;
-    return !fairness->would_overtake;
+    return forward->err;
 }
 
 /* The reply to a push may have stopped waiting before this node has applied the push. The function therefore wakes the
@@ -282,77 +262,6 @@ static void yield_to_blocked_clients(const cake__resp_call_t *call)
     cake__waiters_signal(&session->context->waiters,
                          &(cake__signal_t){CAKE__SIGNAL_ELEMENTS, session->state.db, call->argv[1],
                                            .count = forward->pushed, .is_urgent = true});
-}
-
-/* The command must be a complete array in RESP. */
-static size_t count_arguments(const uint8_t *command)
-{
-    size_t count = 0;
-    while (*++command != '\r')
-        count = count * 10 + (size_t)(*command - '0');
-    return count;
-}
-
-/* Returns the length of the first command if it is complete, short and may join a pipeline, and otherwise 0. */
-static size_t measure_command(const cake__session_t *session, size_t offset, pipeline_fairness_t *fairness)
-{
-    static const cake__resp_limits_t limits = {PIPELINE_BYTES, PIPELINE_BYTES, PIPELINE_BYTES, false};
-    const size_t at = session->state.offset + offset;
-    const cake_slice_t left = cake__slice(session->in.data + at, session->in.len - at);
-    cake__resp_request_t request = {.alloc = session->context->alloc};
-    cake_slice_t args[CAKE__RESP_PEEKED];
-    size_t len = left.len == 0 ? 0 : cake__resp_peek(left, args), used;
-    size_t argc = len == 0 ? 0 : count_arguments(left.data);
-    if (len == 0 && left.len > 0 && cake__resp_read(&request, &limits, left, &used) == 0 && request.argc > 0) {
-        args[0] = request.argv[0];
-        args[1] = request.argv[request.argc > 1];
-        argc = request.argc;
-        len = used;
-    }
-    const cake__command_t *command = len == 0 ? NULL : cake__command_find(&session->context->runtime.table, args[0]);
-    const bool fits = may_be_pipelined(session, command) &&
-                      (!session->is_cluster ||
-                       session->context->host->may_bypass_port(session, command, cake__slice(left.data, len))) &&
-                      is_fair(session, command, args[1], argc, fairness);
-    cake__resp_free(&request);
-    return fits ? len : 0;
-}
-
-/* Returns the length of the current command if the client has sent it as an array, and otherwise 0. */
-static size_t measure_long_command(const cake__resp_call_t *call)
-{
-    const cake__session_t *session = cake__session_of(call);
-    const cake_slice_t last = call->argv[call->argc - 1];
-    const size_t left = session->in.len - session->state.offset;
-    const uint8_t *start = session->in.data + session->state.offset;
-    const uintptr_t end = (uintptr_t)last.data - (uintptr_t)start + last.len + 2;
-    return left > 0 && *start == '*' && end > last.len && end <= left && count_arguments(start) == call->argc ? end : 0;
-}
-
-/* The body is the client's own bytes if possible, and otherwise a new encoding in the buffer. */
-static void describe_pipeline(const cake__resp_call_t *call, cake__item_t *item, cake__buf_t *buffer,
-                              pipeline_fairness_t *fairness)
-{
-    const cake__session_t *session = cake__session_of(call);
-    const bool is_alone =
-        session->tracking.is_on || session->state.blocked_until_ms != 0 || session->context->pause != CAKE__PAUSE_NONE;
-    size_t len = measure_command(session, 0, fairness);
-    item->count = 1;
-    if (len == 0 && measure_long_command(call) > PIPELINE_BYTES)
-        len = measure_long_command(call);
-    if (len == 0) {
-        const cake__reply_t to = {.out = buffer, .version = 2};
-        cake__reply_array(&to, call->argc);
-        for (size_t i = 0; i < call->argc; i++)
-            cake__reply_bulk(&to, call->argv[i]);
-        item->body = cake__buf_slice(buffer);
-        return;
-    }
-    for (size_t next; !is_alone && item->count < PIPELINE_COMMANDS && len < PIPELINE_BYTES &&
-                      (next = measure_command(session, len, fairness)) > 0;
-         len += next)
-        item->count++;
-    item->body = cake__slice(session->in.data + session->state.offset, len);
 }
 
 static void list_queued_settings(cake__session_t *session, cake__buf_t *settings)
@@ -378,13 +287,15 @@ static void describe_transaction(cake__session_t *session, cake__item_t *item, c
     {
         const cake__interest_t *watched = cake__interest_of_session(link);
         cake__key_read_encode(
-            &(cake__key_read_t){true, watched->existed, (unsigned)watched->db, watched->version, watched->topic->name},
+            &(cake__key_read_t){
+                true, {watched->existed}, (unsigned)watched->db, watched->version, watched->topic->name},
             buffer);
     }
     const size_t watches_len = buffer->len;
     list_queued_settings(session, buffer);
     item->type = CAKE__ITEM_TRANSACTION;
-    item->is_tracked |= session->state.multi.changes_tracking;
+    item->is_tracked =
+        (cake__will_cache(session) && !session->tracking.is_broadcast) || session->state.multi.changes_tracking;
     item->count = session->state.multi.count;
     item->watches = cake__slice(buffer->data, watches_len);
     if (buffer->len > watches_len)
@@ -396,25 +307,12 @@ static void describe_transaction(cake__session_t *session, cake__item_t *item, c
 
 uint64_t cake__forward_last_blocking(const cake__session_t *session)
 {
-    if (session->state.is_in_multi || !(is_in_stage(session, FORWARD_IN_FLIGHT) || is_in_stage(session, FORWARD_HELD) ||
-                                        cake__forward_has_result(session)))
+    if (!is_in_stage(session, FORWARD_IN_FLIGHT) && !is_in_stage(session, FORWARD_HELD) &&
+        !cake__forward_has_result(session))
         return 0;
-    cake__resp_request_t request = {.alloc = session->context->alloc};
-    size_t at = session->state.offset, used = 0;
-    uint64_t last = 0;
-    for (uint64_t number = session->state.commands + 1; number <= session->consistent->forward->last_command;
-         number++) {
-        if (cake__resp_read(&request, &cake__resp_widest_limits,
-                            cake__slice(session->in.data + at, session->in.len - at), &used) != 0 ||
-            request.argc == 0)
-            break;
-        const cake__command_t *command = cake__command_find(&session->context->runtime.table, request.argv[0]);
-        if (command != NULL && (cake__command_flags(command, request.argv, request.argc) & CMD_BLOCKING) != 0)
-            last = number;
-        at += used;
-    }
-    cake__resp_free(&request);
-    return last;
+    const uint64_t done = session->state.commands, last_command = session->consistent->forward->last_command;
+    const uint64_t position = cake__find_last_blocking(session, last_command - cake__min_u64(last_command, done));
+    return position == 0 ? 0 : done + position;
 }
 
 static bool is_without_effects(const cake__resp_call_t *call)
@@ -499,6 +397,50 @@ static bool would_overtake_waiters(const cake__resp_call_t *call)
     return cake__waiters_precede(&session->context->waiters, session->state.db, &wait);
 }
 
+static cake__item_t describe_client(const cake__resp_call_t *call)
+{
+    const cake__session_t *session = cake__session_of(call);
+    cake__item_t item = {
+        .attempt = session->state.blocked_until_ms == 0                  ? CAKE__ATTEMPT_FIRST
+                   : call->txn->now_ms < session->state.blocked_until_ms ? CAKE__ATTEMPT_RESUMED
+                                                                         : CAKE__ATTEMPT_FINAL,
+        .db = session->state.db,
+        .protocol = session->protocol,
+        .is_monitored = session->context->interests.counts[CAKE__MONITOR] > 0 || session->context->is_checking_shards,
+        .has_one_db = session->is_cluster && cake__store_understands(session->context->store, CAKE__FEATURE_SHARDS),
+        .keeps_idle_times = session->keeps_idle_times,
+        .author = session->tracking.is_noloop ? session->id : session->conversion,
+        .script_timeout_ms = (uint64_t)session->context->script_timeout_ms,
+        .user = cake__user_for_leader(session),
+        .staleness = {cake__max_staleness_ms(session), session->consistent->wrote_ns}};
+    if (session->state.blocked_until_ms != 0)
+        item.resume = cake__buf_slice(&session->caller.resume);
+    else if (would_overtake_waiters(call))
+        item.resume = cake__slice("", 1);
+    return item;
+}
+
+static bool mixes_modes(const cake__session_t *session)
+{
+    return !is_transaction_consistent(session) || !session->context->dbs[session->state.db].capabilities.has_dataset ||
+           count_consistent_watches(session) != session->interests.counts[CAKE__WATCHED];
+}
+
+static void note_sent(const cake__resp_call_t *call, const cake__item_t *item, const cake__lookahead_t *ahead)
+{
+    const cake__session_t *session = cake__session_of(call);
+    forward_t *forward = session->consistent->forward;
+    forward->last_command = session->state.commands + ahead->last_position;
+    forward->yielding_command = ahead->yielding_position == 0 ? 0 : session->state.commands + ahead->yielding_position;
+    forward->pushed = ahead->pushed;
+    if (session->tracking.is_on && (ahead->may_write || ahead->has_ping))
+        forward->hold_ms = DRAIN_MS;
+    else if (ahead->pushed > 0)
+        forward->hold_ms = PUSH_HOLD_MS;
+    if (is_last_and_may_block(call, item))
+        forward->blocked_ns = cake__deadline_ns(session->context->store->env, BLOCKING_DELAY_MS);
+}
+
 bool cake__forward_command(cake__resp_call_t *call)
 {
     cake__session_t *session = cake__session_of(call);
@@ -507,30 +449,24 @@ bool cake__forward_command(cake__resp_call_t *call)
         yield_to_blocked_clients(call);
         return false;
     }
-    pipeline_fairness_t fairness = {0, false};
-    cake__buf_t buffer = {.alloc = session->context->alloc};
-    cake__item_t item = {
-        .attempt = session->state.blocked_until_ms == 0                  ? CAKE__ATTEMPT_FIRST
-                   : call->txn->now_ms < session->state.blocked_until_ms ? CAKE__ATTEMPT_RESUMED
-                                                                         : CAKE__ATTEMPT_FINAL,
-        .db = session->state.db,
-        .protocol = session->protocol,
-        .is_tracked = cake__will_cache(session) && !session->tracking.is_broadcast,
-        .is_monitored = session->context->interests.counts[CAKE__MONITOR] > 0 || session->context->is_checking_shards,
-        .has_one_db = session->is_cluster && cake__store_understands(session->context->store, CAKE__FEATURE_SHARDS),
-        .keeps_idle_times = session->keeps_idle_times,
-        .author = session->tracking.is_noloop ? session->id : session->conversion,
-        .script_timeout_ms = (uint64_t)session->context->script_timeout_ms,
-        .user = cake__user_for_leader(session)};
-    if (call->command->role != ROLE_EXEC) {
-        describe_pipeline(call, &item, &buffer, &fairness);
-    } else if (is_transaction_consistent(session) &&
-               session->context->dbs[session->state.db].capabilities.has_dataset &&
-               count_consistent_watches(session) == session->interests.counts[CAKE__WATCHED]) {
-        describe_transaction(session, &item, &buffer);
-    } else {
+    if (call->command->role == ROLE_EXEC && mixes_modes(session)) {
         cake__multi_end(session);
         return !cake__reject(call, "EXECABORT a transaction cannot combine a consistent database with another mode");
+    }
+    cake__buf_t buffer = {.alloc = session->context->alloc};
+    cake__item_t item = describe_client(call);
+    cake__lookahead_t ahead = cake__look_ahead(call, &buffer);
+    if (ahead.units > 0) {
+        item.is_tracked = ahead.is_tracked;
+        item.has_transactions = ahead.has_transactions;
+        item.suits_replica = ahead.suits_replica && session->conversion == 0;
+        item.count = ahead.units;
+        item.body = ahead.body;
+    } else {
+        ahead.last_position = 1;
+        ahead.may_write = session->state.multi.writes;
+        cake__buf_clear(&buffer);
+        describe_transaction(session, &item, &buffer);
     }
     char lacking[CAKE__STORE_LACKING_TEXT];
     if (item.body.len > CAKE__COMMAND_MAX &&
@@ -539,26 +475,13 @@ bool cake__forward_command(cake__resp_call_t *call)
         cake__reply_error(&call->reply, "ERR the command is larger than 64 MiB, and %s", lacking);
         return true;
     }
-    if (session->state.blocked_until_ms != 0)
-        item.resume = cake__buf_slice(&session->caller.resume);
-    else if (would_overtake_waiters(call))
-        item.resume = cake__slice("", 1);
     const int err = buffer.err != 0 ? buffer.err : cake__forward_item(session, &item, FORWARD_IN_FLIGHT);
     cake__buf_free(&buffer);
-    if (err != 0) {
+    if (err != 0)
         reply_unavailable(call, err, CAKE__HOME);
-        return true;
-    }
-    session->consistent->forward->yielding_command =
-        fairness.would_overtake ? session->state.commands + item.count + 1 : 0;
-    session->consistent->forward->pushed = fairness.pushed;
-    if (session->tracking.is_on && cake__call_may_write(call))
-        session->consistent->forward->hold_ms = DRAIN_MS;
-    else if (fairness.pushed > 0)
-        session->consistent->forward->hold_ms = PUSH_HOLD_MS;
-    if (is_last_and_may_block(call, &item))
-        session->consistent->forward->blocked_ns = cake__deadline_ns(session->context->store->env, BLOCKING_DELAY_MS);
-    return false;
+    else
+        note_sent(call, &item, &ahead);
+    return err != 0;
 }
 
 /* ---- Replies ----------------------------------------------------------------------------------------------------- */
@@ -602,7 +525,8 @@ static void add_uses(const forward_t *forward)
 static void finish_transaction(const forward_t *forward, size_t reply_start)
 {
     cake__session_t *session = forward->session;
-    cake__reader_t gaps = cake__reader(forward->result.gaps.data, forward->result.gaps.len);
+    cake__reader_t gaps =
+        cake__reader(forward->result.gaps.data, forward->is_transaction ? forward->result.gaps.len : 0);
     while (cake__reader_left(&gaps) >= 2 * sizeof(uint64_t)) {
         cake__put_u64(&session->gaps, reply_start + cake__get_u64(&gaps));
         cake__put_u64(&session->gaps, session->state.multi.from + cake__get_u64(&gaps));
@@ -643,7 +567,7 @@ static bool take_error(forward_t *forward, cake__resp_call_t *call)
 {
     cake__session_t *session = cake__session_of(call);
     const bool has_gone = cake__session_has_gone(session);
-    const bool is_last = call->command->role == ROLE_EXEC || --forward->count == 0;
+    const bool is_last = --forward->count == 0;
     forward->stage = is_last ? FORWARD_IDLE : FORWARD_HAS_RESULT;
     session->blocking.is_requested = has_gone && is_blocked(forward);
     if (!session->blocking.is_requested)
@@ -678,7 +602,8 @@ static void take_failure(cake__resp_call_t *call, cake_slice_t reply)
     session->closes_after_reply |= cake__session_has_gone(session);
 }
 
-bool cake__forward_take(cake__resp_call_t *call)
+/* Returns true if the command has its reply. Otherwise, the client either wants to wait or has to send again. */
+static bool take_reply(cake__resp_call_t *call)
 {
     cake__session_t *session = cake__session_of(call);
     forward_t *forward = session->consistent->forward;
@@ -708,12 +633,34 @@ bool cake__forward_take(cake__resp_call_t *call)
     call->is_error_counted = cake__nested_replay(call, cake__get_string(&forward->traces, SIZE_MAX));
     if (is_exec)
         finish_transaction(forward, reply_start);
-    if (cake__reader_left(&forward->replies) == 0 && forward->result.wait_ms == 0 && !has_unanswered(forward)) {
-        add_uses(forward);
+    if (cake__reader_left(&forward->replies) > 0)
+        return true;
+    add_uses(forward);
+    if (forward->result.wait_ms == 0 && !has_unanswered(forward)) {
         cake__route_release(forward->route);
         forward->route = NULL;
         forward->stage = FORWARD_IDLE;
         cake__buf_reuse(&forward->bytes);
     }
     return true;
+}
+
+/* The PING of a caching client follows the invalidations of the item, which are delivered after the turns. */
+static cake__outcome_t run_local_command(forward_t *forward, cake__resp_call_t *call)
+{
+    if (forward->session->tracking.is_on && !forward->has_yielded && cake__arg_is(call->argv[0], "ping")) {
+        forward->has_yielded = true;
+        return CAKE__AGAIN;
+    }
+    return cake__has_flag(call, CMD_ON_LOOP) ? CAKE__PROCEED : cake__run_without_data(call);
+}
+
+cake__outcome_t cake__forward_resume(cake__resp_call_t *call)
+{
+    const cake__session_t *session = cake__session_of(call);
+    if (!cake__needs_data(call->command) && !cake__may_write(call->command))
+        return run_local_command(session->consistent->forward, call);
+    if (take_reply(call))
+        return CAKE__DONE;
+    return session->blocking.is_requested || cake__forward_is_in_flight(session) ? CAKE__AGAIN : CAKE__PROCEED;
 }

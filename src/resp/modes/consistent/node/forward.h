@@ -1,4 +1,4 @@
-/* forward.h: the item that a client has in flight. Only forward.c and prepare.c include this header. */
+/* forward.h: the item that a client has in flight. Only forward.c, lookahead.c and prepare.c include this header. */
 #ifndef CAKE_RESP_MODES_CONSISTENT_NODE_FORWARD_H
 #define CAKE_RESP_MODES_CONSISTENT_NODE_FORWARD_H
 
@@ -24,6 +24,9 @@ typedef struct cake__forward {
     bool is_optional;    /* The command can run without the result of the item. */
     bool is_overtaking;  /* The first command blocks even if there are elements, because other clients wait for them. */
     bool is_unverified;  /* The client has not logged in, and this node did not know whether the cluster has users. */
+    bool is_transaction; /* The item is a single transaction, whose reply may have gaps. */
+    bool only_reads;     /* Any replica can run the item. */
+    bool has_yielded;    /* A PING within the item has let the node deliver its invalidations. */
     bool needs_route;    /* The home group has refused the current command, because it involves a sharded database. */
     cake__routing_t *route;     /* The latest item has taken this route, or else has gone directly to the home group. */
     forward_stage_t held_stage; /* This stage follows FORWARD_HELD. */
@@ -31,7 +34,7 @@ typedef struct cake__forward {
     /* The command with this number, counting from 1, would take an element for which other clients wait. */
     uint64_t yielding_command;
     uint64_t pushed;       /* The commands before that command have pushed about this many elements. */
-    uint64_t count;        /* The error applies to this many further commands. */
+    uint64_t count;        /* The error applies to this many further units (lookahead.h). */
     uint64_t last_command; /* The item ends with the command that has this number, counting from 1. */
     uint64_t history;      /* The effects had this history when the item was sent (group/executor/executor.h). */
     /* The command with this number, counting from 1, waits for the effects up to drain_number. */

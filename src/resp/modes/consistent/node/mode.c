@@ -45,14 +45,6 @@ static cake__outcome_t schedule(cake__resp_call_t *call)
     return CAKE__AGAIN;
 }
 
-static cake__outcome_t resume(cake__resp_call_t *call)
-{
-    if (cake__forward_take(call))
-        return CAKE__DONE;
-    const cake__session_t *session = cake__session_of(call);
-    return session->blocking.is_requested || cake__forward_is_in_flight(session) ? CAKE__AGAIN : CAKE__PROCEED;
-}
-
 static cake__outcome_t run(cake__resp_call_t *call)
 {
     return cake__forward_command(call) ? CAKE__DONE : CAKE__AGAIN;
@@ -113,7 +105,7 @@ const cake__mode_t cake__consistent_mode = {
     .claims = claims,
     .has_started = cake__forward_has_result,
     .schedule = schedule,
-    .resume = resume,
+    .resume = cake__forward_resume,
     .run = run,
     .prepare = cake__forward_prepare,
     .is_in_flight = is_in_flight,

@@ -217,11 +217,35 @@ uint16_t cake__consistent_slot_leader(const cake__consistent_t *consistent, unsi
 
 /* ---- Envelopes --------------------------------------------------------------------------------------------------- */
 
+#define USAGE_REPORTS_MAX 16u /* A node has at most this many reports in flight for each shard. */
+
+static void on_usage_reported(int err, cake_slice_t result, void *shard)
+{
+    ((cake__shard_t *)shard)->usage_reports--;
+}
+
+void cake__shard_report_usage(cake__shard_t *shard)
+{
+    cake__buf_t *report = &shard->runner->usage_report;
+    if (shard->executor.is_busy || report->len == 0 || shard->usage_reports >= USAGE_REPORTS_MAX)
+        return;
+    uint8_t bytes[32];
+    cake__buf_t head = {.data = bytes, .capacity = sizeof bytes};
+    cake__item_encode(&(cake__item_t){CAKE__ITEM_USAGE}, &head);
+    const cake_slice_t parts[] = {cake__buf_slice(&head), cake__buf_slice(report)};
+    shard->usage_reports += cake__executor_submit_parts(&shard->executor, parts, on_usage_reported, shard) == 0;
+    cake__buf_reuse(report);
+}
+
 /* The body comes last in the encoding, so the call can copy it directly. */
 int cake__shard_submit(cake__shard_t *shard, const cake__item_t *item, cake_group_fn fn, void *arg)
 {
     cake__buf_t *bytes = &shard->consistent->scratch;
     cake_slice_t body = {NULL, 0};
+    /* The item may ask for an idle time or for the hit rate. */
+    if (item != NULL && !shard->executor.is_busy &&
+        (!item->suits_replica || shard->runner->usage_report.len >= CAKE__USAGE_REPORT_MAX / 4))
+        cake__shard_report_usage(shard);
     if (item != NULL) {
         cake__item_t head = *item;
         body = item->body;

@@ -81,6 +81,7 @@ typedef struct cake__shard {
     struct cake__runner *runner;
     uint32_t dbs_version; /* The runner has the databases of this version, or of a later one. */
     size_t calls; /* The struct is not freed while so many callbacks of the mover and the resolver are pending. */
+    unsigned usage_reports; /* This many reports are in flight. Detaching the shard ends them. */
     bool is_maintenance_running;
     uint64_t maintenance_version; /* The dataset had this version when maintenance last began. */
     bool was_ready;
@@ -288,6 +289,8 @@ bool cake__consistent_is_sharded(const cake__consistent_t *consistent, unsigned 
 int cake__consistent_submit(cake__consistent_t *consistent, const cake__item_t *item, cake_group_fn fn, void *arg);
 /* Sends the bytes in consistent->scratch, followed by the item unless it is NULL. */
 int cake__shard_submit(cake__shard_t *shard, const cake__item_t *item, cake_group_fn fn, void *arg);
+/* Tells the leader what this node's replica has read since the last call (leader/usage_report.c). */
+void cake__shard_report_usage(cake__shard_t *shard);
 /* Sends an envelope. If the function returns 0, fn receives the verdict later. A shard that is NULL counts as missing,
  * and causes CAKE_ENOTFOUND. fn may be NULL. */
 int cake__shard_call(cake__shard_t *shard, const cake__envelope_t *envelope, cake__verdict_fn fn, void *arg);
