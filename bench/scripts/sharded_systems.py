@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 from support.cluster import Cluster, Node
+from support.redis_client import Client
 from support.redis_server import RedisServer
 from support.servers import PATIENCE_S, free_port, poll, wait_for
 from systems import LONG_S, System
@@ -31,6 +32,16 @@ def slot_of(key: bytes) -> int:
 
 def encode(command: Command) -> bytes:
     return b"*%d\r\n" % len(command) + b"".join([b"$%d\r\n%b\r\n" % (len(word), word) for word in command])
+
+
+def run_pipeline(client: Client, commands: Sequence[Command]) -> None:
+    """Sends the commands in one write, and reads their replies, none of which may be an error."""
+    client.file.write(b"".join(map(encode, commands)))
+    client.file.flush()
+    for command in commands:
+        reply = client.read()
+        results = reply if isinstance(reply, list) else [reply]
+        assert not any(isinstance(result, RuntimeError) for result in results), f"{command[0]!r} has failed: {reply}"
 
 
 class MovedError(Exception):
