@@ -5,6 +5,9 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#define UINT64_DIGITS     19u /* Every number with this many decimal digits fits into 64 bits. */
+#define EXACT_INTEGER_MAX (UINT64_C(1) << 53)
+
 static uint8_t lower(uint8_t c)
 {
     return c >= 'A' && c <= 'Z' ? c | 32 : c;
@@ -76,15 +79,36 @@ static bool parse_float(cake_slice_t arg, bool is_long, long double *out)
     return end == text + arg.len && text[0] > ' ' && !is_out_of_range && !isnan(*out);
 }
 
-/* Most scores are integers, such as timestamps, which do not need strtod. */
+/* Parses a sign and decimal digits with at most one point. A double represents the digits and the power of ten exactly,
+ * so the division rounds only once, and gives the result of strtod (Clinger's fast path). */
+static bool parse_short_decimal(cake_slice_t arg, double *out)
+{
+    const char *text = arg.data;
+    const bool is_negative = arg.len > 0 && text[0] == '-';
+    uint64_t digits = 0, divisor = 1;
+    size_t points = 0;
+    if (arg.len > UINT64_DIGITS)
+        return false;
+    for (size_t i = is_negative; i < arg.len; i++) {
+        if (text[i] >= '0' && text[i] <= '9') {
+            digits = digits * 10 + (uint64_t)(text[i] - '0');
+            divisor *= points > 0 ? 10 : 1;
+        } else if (text[i] != '.' || ++points > 1) {
+            return false;
+        }
+    }
+    if (arg.len == is_negative + points || digits > EXACT_INTEGER_MAX)
+        return false;
+    const double magnitude = (double)digits / (double)divisor;
+    *out = is_negative ? -magnitude : magnitude;
+    return true;
+}
+
+/* Most scores are timestamps or prices, which do not need strtod. */
 bool cake__parse_double(cake_slice_t arg, double *out)
 {
-    const int64_t exact_max = INT64_C(1) << 53;
-    int64_t integer;
-    if (cake__resp_integer(arg, &integer) && integer >= -exact_max && integer <= exact_max) {
-        *out = (double)integer;
+    if (parse_short_decimal(arg, out))
         return true;
-    }
     long double number;
     bool is_number = parse_float(arg, false, &number);
     *out = (double)number;

@@ -45,20 +45,31 @@ static int find_line(const cake__resp_request_t *request, cake_slice_t data, cak
 
 /* ---- Multibulk requests ------------------------------------------------------------------------------------------ */
 
-/* Parses the usual form of a header, which is the sign and at most 6 digits. Returns the end of its line, or 0. */
+/* Parses the usual form of a header, which is the sign and at most 6 digits. Returns the end of its line, or 0. In the
+ * unrolled loop each length has its own branch, so the CPU can predict where the next header begins. */
 static inline size_t take_short(cake_slice_t data, size_t at, uint8_t sign, size_t *out)
 {
-    const uint8_t *bytes = data.data;
-    if (data.len - at < 4 || bytes[at] != sign || bytes[at + 1] < '0' || bytes[at + 1] > '9')
+    const size_t left = data.len - at;
+    size_t number = 0;
+    if (left < sizeof "$0\r\n" - 1)
         return 0;
-    size_t end = at + 2, number = bytes[at + 1] - (size_t)'0';
-    for (; bytes[end] != '\r'; end++) {
-        if (number == 0 || number > 99999 || bytes[end] < '0' || bytes[end] > '9' || end + 2 == data.len)
+    const uint8_t *header = (const uint8_t *)data.data + at;
+    if (header[0] != sign)
+        return 0;
+#pragma GCC unroll 6
+    for (size_t digits = 1; digits <= 6; digits++) {
+        const size_t digit = header[digits] - (size_t)'0', len = 1 + digits + 2;
+        if (digit > 9 || len > left)
             return 0;
-        number = number * 10 + bytes[end] - '0';
+        number = number * 10 + digit;
+        if (memcmp(header + 1 + digits, "\r\n", 2) == 0) {
+            *out = number;
+            return at + len;
+        }
+        if (number == 0)
+            return 0;
     }
-    *out = number;
-    return bytes[end + 1] == '\n' ? end + 2 : 0;
+    return 0;
 }
 
 /* Parses a complete command whose headers all have the usual form. Returns its length in bytes, or 0. Only the first

@@ -4,7 +4,7 @@
 #include <xxhash.h>
 
 #define LINE_BYTES       64u
-#define PREFETCHED_BYTES 1024u
+#define PREFETCHED_BYTES 2048u
 #define SPLIT_COUNT      800u /* A full segment with this many keys splits instead of growing. */
 #define MERGE_COUNT      200u /* Two neighbors with fewer keys together become one segment. */
 #define DOUBLED_COUNT    128u /* A segment with fewer keys doubles when it grows. */

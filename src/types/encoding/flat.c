@@ -14,6 +14,8 @@
 #define COUNT_MAX      128u
 #define HASH_COUNT_MAX 512u /* This limit also applies to a set of integers. */
 
+_Static_assert(HEADER_BYTES + LENGTHS_BYTES >= sizeof(uint32_t), "find_entry may read four bytes before a name");
+
 static unsigned header_of(const uint8_t *flat)
 {
     return (unsigned)cake__load_le(flat, HEADER_BYTES);
@@ -22,6 +24,11 @@ static unsigned header_of(const uint8_t *flat)
 static size_t entry_bytes(const uint8_t *entry)
 {
     return LENGTHS_BYTES + entry[0] + entry[1];
+}
+
+static uint64_t score_of(unsigned header, const uint8_t *entry)
+{
+    return header & HAS_SCORES ? cake__load_be(entry + LENGTHS_BYTES + entry[0], sizeof(uint64_t)) : 0;
 }
 
 /* ---- Reading ----------------------------------------------------------------------------------------------------- */
@@ -42,18 +49,29 @@ size_t cake__flat_seek(const uint8_t *flat, size_t rank)
 size_t cake__flat_read(const uint8_t *flat, size_t at, cake__scored_t *out)
 {
     const uint8_t *entry = flat + at, *name = entry + LENGTHS_BYTES, *value = name + entry[0];
-    const uint64_t score = header_of(flat) & HAS_SCORES ? cake__load_be(value, sizeof score) : 0;
-    *out = (cake__scored_t){score, cake__slice(name, entry[0]), cake__slice(value, entry[1])};
+    *out =
+        (cake__scored_t){score_of(header_of(flat), entry), cake__slice(name, entry[0]), cake__slice(value, entry[1])};
     return at + entry_bytes(entry);
 }
 
-/* Returns the offset of the entry, or 0. Names often share their beginning, so the last byte is compared first. */
+/* Returns the offset of the entry, or 0. Names often share their beginning, so their last four bytes are compared
+ * first. The mask removes the bytes that precede a shorter name, which are still part of the collection. */
 static size_t find_entry(const uint8_t *flat, cake_slice_t name)
 {
     const uint8_t *entry = flat + HEADER_BYTES, *text = name.data;
+    uint32_t tail = 0, mask = 0;
+    if (name.len >= sizeof tail) {
+        tail = (uint32_t)cake__load_le(text + name.len - sizeof tail, sizeof tail);
+        mask = UINT32_MAX;
+    }
+    for (size_t i = 0; name.len < sizeof tail && i < name.len; i++) {
+        tail = tail >> 8 | (uint32_t)text[i] << 24;
+        mask = mask >> 8 | UINT32_C(0xff) << 24;
+    }
     for (size_t left = header_of(flat) & COUNT_MASK; left > 0; left--, entry += entry_bytes(entry)) {
-        if (entry[0] == name.len && (name.len == 0 || (entry[LENGTHS_BYTES + name.len - 1] == text[name.len - 1] &&
-                                                       memcmp(entry + LENGTHS_BYTES, text, name.len) == 0)))
+        const uint8_t *own = entry + LENGTHS_BYTES;
+        if (entry[0] == name.len && (cake__load_le(own + name.len - sizeof tail, sizeof tail) & mask) == tail &&
+            (name.len <= sizeof tail || memcmp(own, text, name.len) == 0))
             return (size_t)(entry - flat);
     }
     return 0;
@@ -81,17 +99,18 @@ static bool is_smaller_integer(cake_slice_t left, cake_slice_t right)
 static size_t find_place(const uint8_t *flat, uint64_t score, cake_slice_t name, size_t *rank)
 {
     const unsigned header = header_of(flat);
-    size_t at = HEADER_BYTES;
-    for (*rank = 0; *rank < (header & COUNT_MASK); ++*rank) {
-        cake__scored_t entry;
-        const size_t next = cake__flat_read(flat, at, &entry);
-        if (header & HAS_INTEGERS  ? !is_smaller_integer(entry.name, name)
-            : entry.score != score ? entry.score > score
-                                   : cake__slice_compare(entry.name, name) >= 0)
+    const uint8_t *entry = flat + HEADER_BYTES;
+    size_t left = header & COUNT_MASK;
+    for (; left > 0; left--, entry += entry_bytes(entry)) {
+        const uint64_t own_score = score_of(header, entry);
+        const cake_slice_t own_name = cake__slice(entry + LENGTHS_BYTES, entry[0]);
+        if (header & HAS_INTEGERS ? !is_smaller_integer(own_name, name)
+            : own_score != score  ? own_score > score
+                                  : cake__slice_compare(own_name, name) >= 0)
             break;
-        at = next;
     }
-    return at;
+    *rank = (header & COUNT_MASK) - left;
+    return (size_t)(entry - flat);
 }
 
 size_t cake__flat_place(const uint8_t *flat, uint64_t score, cake_slice_t name)
