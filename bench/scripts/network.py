@@ -42,7 +42,7 @@ def check_call(status: int) -> None:
 
 
 class Network:
-    """The hosts are numbered from 1. The constructor moves its thread to the last host, and must precede other threads."""
+    """Hosts are numbered from 1. The constructor moves its thread to the last host, and must precede other threads."""
 
     def __init__(self, count: int) -> None:
         self.namespaces: dict[int, int] = {}

@@ -10,7 +10,8 @@ const Redis = require('ioredis');
 
 const [callers, keys] = process.argv.slice(2).map(Number);
 const VALUE = 'v'.repeat(100);
-const RATE_LIMIT = "local n = redis.call('INCR', KEYS[1]) if n == 1 then redis.call('EXPIRE', KEYS[1], 600) end return n";
+const RATE_LIMIT =
+  "local n = redis.call('INCR', KEYS[1]) if n == 1 then redis.call('EXPIRE', KEYS[1], 600) end return n";
 
 const random = (limit) => Math.floor(Math.random() * limit);
 
