@@ -18,16 +18,18 @@
 #define LOOP_REPLY_MAX (20u << 20)  /* A command with a longer reply runs again on a worker. */
 #define LARGE_UNIT_MAX (768u << 20) /* This limits the effects and the reply of one unit together. */
 #define TRACES_MAX     (16u << 20)  /* Further nested commands of an item are not reported. */
+/* An item that has written ends after this many bytes of replies, because the rest of its pipeline costs a sync. */
+#define MIXED_REPLIES_MAX (2 * CAKE__UNREAD_MAX)
 #define SHARDED_PROBLEM                                                                                                \
     "the database is sharded, so the command has not run; upgrade this node to version 0.4.0 or later"
 #define SMALL_GROWTH  (64u << 10)
 #define READS_SHARE   32u /* An item logs the replies of reads up to this fraction of an entry, which is 256 KiB. */
 #define ENTRY_BATCHES 8u  /* Effects of this many batches fill a log entry. */
 
-_Static_assert(ENTRY_BATCHES *CAKE__GROUP_BATCH_BYTES + CAKE__EFFECTS_MAX + CAKE__UNREAD_MAX + REPLY_MAX + TRACES_MAX <
+_Static_assert(ENTRY_BATCHES *CAKE__GROUP_BATCH_BYTES + CAKE__EFFECTS_MAX + MIXED_REPLIES_MAX + REPLY_MAX + TRACES_MAX <
                    CAKE__GROUP_COMMON_OUTCOME_MAX - CAKE__GROUP_BATCH_BYTES,
                "the last unit of a request must fit into its log entry");
-_Static_assert(ENTRY_BATCHES *CAKE__GROUP_BATCH_BYTES + LARGE_UNIT_MAX + CAKE__UNREAD_MAX + TRACES_MAX <
+_Static_assert(ENTRY_BATCHES *CAKE__GROUP_BATCH_BYTES + LARGE_UNIT_MAX + MIXED_REPLIES_MAX + TRACES_MAX <
                    CAKE__GROUP_OUTCOME_MAX - CAKE__GROUP_BATCH_BYTES,
                "a unit with a large string must fit into its log entry");
 
@@ -406,7 +408,8 @@ static bool run_pipeline(cake__runner_t *runner, const cake__item_t *item)
         session->state.blocked_until_ms = 0;
         session->caller.is_overtaking = false;
         cake__buf_clear(&session->caller.resume);
-        if (runner->is_on_worker || runner->work >= runner->loop_budget || runner->replies.len >= CAKE__UNREAD_MAX ||
+        if (runner->is_on_worker || runner->work >= runner->loop_budget ||
+            runner->replies.len >= (runner->written_len > 0 ? MIXED_REPLIES_MAX : CAKE__UNREAD_MAX) ||
             runner->replies.err != 0 || runner->direct.dataset->is_broken)
             break;
     }
