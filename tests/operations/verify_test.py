@@ -59,7 +59,7 @@ def test_a_program_is_not_asked_for_a_fingerprint(_):
     result = verify({"/status": status}, "b")
     assert result.status == 0 and result.out.splitlines()[1].split() == b"node 2 program equal".split(), result.out
     result = verify({"/status": status, "/verify": {"replicas": 0}})
-    refused(result, 5, "1 of the nodes could not be queried")
+    refused(result, 5, "1 of the programs could not be compared")
     assert b"  not compared\n" in result.out, result.out
     refused(verify({"/status": status, "/verify": {"shards": 1}}), 5, "node 2", "is a program; call cake_store_verify")
 

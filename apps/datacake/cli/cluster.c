@@ -197,7 +197,7 @@ typedef struct tally {
     bool is_confirmed;    /* The verification is complete, and has repaired all damage. */
     uint64_t deadline_ms; /* The search for writes ends at this time. */
     bool has_writes;      /* A write has arrived since the verification. */
-    unsigned different, silent;
+    unsigned different, silent, uncompared;
 } tally_t;
 
 static bool may_respond(const json_t *member)
@@ -267,7 +267,7 @@ static void compare_member(const json_t *entry, tally_t *tally)
                !tally->is_complete   ? "not compared"
                : tally->is_confirmed ? "equal"
                                      : "compared");
-        tally->silent += !tally->is_complete;
+        tally->uncompared += !tally->is_complete;
         return;
     }
     json_t *root = may_respond(entry) ? read_status(&member) : NULL;
@@ -377,6 +377,9 @@ static int run_verify(const args_t *args)
         status =
             fail(args, EXIT_OTHER,
                  "%u of the nodes could not be queried; start them, or remove them with datacake forget", tally.silent);
+    if (status == 0 && damage == 0 && tally.uncompared > 0)
+        status =
+            fail(args, EXIT_OTHER, "%u of the programs could not be compared; run the command again", tally.uncompared);
     if (status == 0 && damage == 0 && tally.different > 0)
         status = fail(args, EXIT_OTHER,
                       "data differs on %u of the nodes; run the command again, and check the logs of those nodes if "

@@ -631,6 +631,10 @@ static int verify_storage(cake__verifying_t *verifying)
     for (size_t i = 0; err == 0 && i < sweep.suspect_count; i++)
         err = look_at_suspect(verifying, &sweep.suspects[i]);
     verifying->report->not_compared += sweep.screened >= SUSPECTS_MAX;
+    if (sweep.screened >= SUSPECTS_MAX)
+        cake__log(verifying->store->log, CAKE_LOG_WARN,
+                  "verify: a keyspace has %u or more suspect rows, and the next run examines the remaining ones",
+                  SUSPECTS_MAX);
     cake__free(sweep.alloc, sweep.suspects);
     return err;
 }
