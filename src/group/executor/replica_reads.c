@@ -294,8 +294,10 @@ static void begin_round(cake_group_t *group, cake__replica_reads_t *reads)
         return;
     }
     if (cake__list_is_empty(&reads->rounds)) {
-        if (reads->history != cake__replica_history(replica))
+        if (reads->history != cake__replica_history(replica)) {
+            release_calls(&reads->ready);
             reads->fresh_ns = reads->fresh_index = 0;
+        }
         reads->history = cake__replica_history(replica);
         reads->term = replica->raft.hard.term;
         reads->config_index = replica->raft.config_index;

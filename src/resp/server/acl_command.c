@@ -45,7 +45,7 @@ static bool check_versions(cake__resp_call_t *call, const cake__acl_edit_t *edit
 {
     char lacking[CAKE__STORE_LACKING_TEXT];
     for (size_t i = 1; edit->verb == CAKE__ACL_SET_USER && i < edit->count; i++) {
-        if (cake__acl_is_staleness_rule(edit->words[i]) &&
+        if (cake__acl_is_staleness_rule(edit->words[i]) && !cake__arg_is(edit->words[i], "max-staleness=0") &&
             cake__store_lacks(cake__session_of(call)->context->store, CAKE__FEATURE_PIPELINES, lacking)) {
             cake__reply_error(&call->reply, "ERR a user cannot have max-staleness, because %s", lacking);
             return false;

@@ -269,6 +269,36 @@ static void a_busy_replica_passes_its_reads_to_the_leader(void **state)
     stall(reading, 2, false);
 }
 
+/* The read of an expired key takes the first MGET to the leader. */
+static void a_cached_local_read_is_invalidated_although_an_earlier_read_was_newer(void **state)
+{
+    reading_t *reading = *state;
+    server_on(&reading->site, 1)->consistent.home.is_maintenance_running = true;
+    assert_answer(&reading->writer, "SET brief 1 PX 1", OK);
+    assert_answer(&reading->reader, "CLIENT MAX-STALENESS 60000\r\nGET k", OK ONE);
+    assert_contains(&reading->reader, "HELLO 3", "proto");
+    assert_answer(&reading->reader, "CLIENT TRACKING ON", OK);
+    assert_answer(&reading->reader, "EXISTS session", ":1\r\n");
+    pause_applying(reading, true);
+    assert_answer(&reading->writer, "SET k 2", OK);
+    assert_answer(&reading->reader, "MGET k brief", "*2\r\n" TWO "_\r\n");
+    assert_answer(&reading->reader, "GET k", ONE);
+    pause_applying(reading, false);
+    server_on(&reading->site, 1)->consistent.home.is_maintenance_running = false;
+    assert_answer(&reading->writer, "SET other 1", OK);
+    wait_ms(&reading->site.test, 100);
+    cake__put_u8(&reading->reader.in, 0);
+    assert_non_null(strstr((const char *)reading->reader.in.data, "invalidate\r\n*1\r\n$1\r\nk\r\n"));
+}
+
+static void a_ping_between_local_reads_asks_the_leader(void **state)
+{
+    reading_t *reading = *state;
+    assert_answer(&reading->reader, "CLIENT TRACKING ON", OK);
+    accept_staleness(reading, &reading->reader);
+    assert_int_equal(count_round_trips(reading, &reading->reader, "GET k\r\nPING\r\nGET k", ONE "+PONG\r\n" ONE), 1);
+}
+
 static void a_user_can_have_local_reads(void **state)
 {
     reading_t *reading = *state;
@@ -300,6 +330,8 @@ int main(void)
         OF_THREE(a_local_read_sees_the_writes_of_its_connection),
         OF_THREE(a_local_read_on_the_leader_sees_no_uncommitted_write),
         OF_THREE(a_busy_replica_passes_its_reads_to_the_leader),
+        OF_THREE(a_cached_local_read_is_invalidated_although_an_earlier_read_was_newer),
+        OF_THREE(a_ping_between_local_reads_asks_the_leader),
         OF_THREE(a_user_can_have_local_reads),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));

@@ -460,6 +460,8 @@ bool cake__forward_command(cake__resp_call_t *call)
         item.is_tracked = ahead.is_tracked;
         item.has_transactions = ahead.has_transactions;
         item.suits_replica = ahead.suits_replica && session->conversion == 0;
+        if (ahead.has_ping) /* PING covers all acknowledged writes. */
+            item.staleness.max_ms = 0;
         item.count = ahead.units;
         item.body = ahead.body;
     } else {
@@ -495,8 +497,8 @@ static bool is_overtaken(const forward_t *forward)
 
 /* A client whose keys cannot be recorded is disconnected, because it would miss their changes.
  *
- * A read can overtake the effects that it has seen, and those must not invalidate it. Only the first read of a key
- * stores its number, because the client may still cache the replies to earlier reads. */
+ * A read can overtake the effects that it has seen, and those must not invalidate it. A key keeps the lowest number
+ * of its reads, because the client may cache any of their replies, and a local read can be older than an earlier one. */
 static void add_uses(const forward_t *forward)
 {
     cake__session_t *session = forward->session;
@@ -513,9 +515,12 @@ static void add_uses(const forward_t *forward)
             interest->existed = use.exists;
             interest->version = use.version;
         } else if (!use.is_watched && is_overtaken(forward)) {
-            cake__invalidate(session->context, use.key, NULL, 0);
+            cake__tracking_invalidate(session, use.key);
+            cake__interest_end(interest);
         } else if (is_new && forward->route == NULL && forward->history == forward->consistent->home.executor.history) {
             interest->version = forward->result.number;
+        } else if (!use.is_watched && forward->route == NULL) {
+            interest->version = cake__min_u64(interest->version, forward->result.number);
         }
     }
 }
@@ -645,11 +650,14 @@ static bool take_reply(cake__resp_call_t *call)
     return true;
 }
 
-/* The PING of a caching client follows the invalidations of the item, which are delivered after the turns. */
+/* The PING of a caching client follows the invalidations of the item, which are delivered after the turns of a step
+ * that does not write. */
 static cake__outcome_t run_local_command(forward_t *forward, cake__resp_call_t *call)
 {
     if (forward->session->tracking.is_on && !forward->has_yielded && cake__arg_is(call->argv[0], "ping")) {
-        forward->has_yielded = true;
+        forward->has_yielded = !forward->session->context->phase.is_writing;
+        if (!forward->has_yielded)
+            cake__session_defer(forward->session);
         return CAKE__AGAIN;
     }
     return cake__has_flag(call, CMD_ON_LOOP) ? CAKE__PROCEED : cake__run_without_data(call);

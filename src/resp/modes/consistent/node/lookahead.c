@@ -197,6 +197,14 @@ static bool would_overtake(const scan_t *scan, const unit_t *unit)
     return unit->pops && scan->found.pushed > 0;
 }
 
+/* The node starts to track the keys of an item after its last reply, which is too late if a PING among those replies
+ * has to follow the invalidations of the item's own writes. */
+static bool would_outrun_ping(const scan_t *scan, const unit_t *unit)
+{
+    return scan->has_ping && (scan->found.may_write || unit->may_write) &&
+           (scan->found.is_tracked || (unit->may_read && will_cache(scan)));
+}
+
 /* The result of a blocked command does not say which effects the earlier writes of a caching client have had. */
 static bool take_command(scan_t *scan, size_t start)
 {
@@ -209,6 +217,8 @@ static bool take_command(scan_t *scan, size_t start)
         scan->found.yielding_position = scan->position;
         return false;
     }
+    if (would_outrun_ping(scan, &unit))
+        return false;
     add_unit(scan, start, &unit);
     return true;
 }
@@ -236,7 +246,7 @@ static bool take_transaction(scan_t *scan, size_t start)
         return false;
     while (scan->at - start < PIPELINE_BYTES && read_command(scan) && passes_checks(scan)) {
         if (scan->command->role == ROLE_EXEC) {
-            if (!has_data || would_overtake(scan, &unit))
+            if (!has_data || would_overtake(scan, &unit) || would_outrun_ping(scan, &unit))
                 return false;
             add_unit(scan, start, &unit);
             scan->found.has_transactions = true;
@@ -266,9 +276,12 @@ static bool skip_local_command(scan_t *scan)
     return cake__arg_is(scan->request.argv[2], tracking->opts_in ? "yes" : "no");
 }
 
+/* An older leader does not report whether an item with cached reads has effects. */
 static void take_further_units(scan_t *scan)
 {
-    if (scan->session->tracking.is_on && !cake__route_accepts_transactions(scan))
+    if (scan->session->tracking.is_on &&
+        (!cake__route_accepts_transactions(scan) ||
+         !cake__store_understands(scan->session->context->store, CAKE__FEATURE_PIPELINES)))
         return;
     while (scan->found.units < PIPELINE_UNITS && scan->at < PIPELINE_BYTES) {
         const size_t start = scan->at;

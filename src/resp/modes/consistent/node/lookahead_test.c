@@ -194,6 +194,10 @@ static void a_ping_follows_the_invalidations_of_its_item(void **state)
     track(mixed, "CLIENT TRACKING ON");
     assert_pipeline(&mixed->client, "EXISTS a", ":0\r\n");
     assert_pipeline(&mixed->client, "SET a 1\r\nPING\r\nSET b 1", OK INVALIDATE("a") PONG OK);
+    assert_pipeline(&mixed->client, "EXISTS c\r\nSET c 1\r\nPING\r\nEXISTS d",
+                    ":0\r\n" OK INVALIDATE("c") PONG ":0\r\n");
+    assert_pipeline(&mixed->client, "EXISTS e\r\nSET b 2\r\nPING\r\nEXISTS f", ":0\r\n" OK PONG ":0\r\n");
+    assert_pipeline(&mixed->client, "PING", PONG);
 }
 
 static void a_key_that_is_read_before_a_blocked_command_is_tracked(void **state)
