@@ -248,6 +248,7 @@ static void close_lanes(groups_extension_t *extension)
             groups->env->ops->lane_submit(lanes[i], &extension->closings[i]);
         close_lane(groups, lanes[i]);
     }
+    close_lane(groups, extension->wal.refetch_lane);
     for (size_t i = 0; i < CAKE__GROUP_WORKERS_MAX; i++)
         close_lane(groups, groups->workers[i].lane);
 }

@@ -6,7 +6,7 @@
 #define IDLE_MS       1000u
 #define HOLD_MS       2000u /* A listener asks again well within this time. */
 #define HOLD_BYTES    (16u << 20)
-#define REFETCH_ROWS  256u /* This limit and the next one keep a refetch from delaying the writes on its lane. */
+#define REFETCH_ROWS  256u /* This limit and the next one keep the work of one refetch short. */
 #define REFETCH_BYTES (2u << 20)
 #define DAMAGE_MS     1000u
 
@@ -201,7 +201,7 @@ static int read_row(cake_storage_t *storage, refetched_row_t *row)
     return cake__group_row_unseal(key, &row->records) ? 0 : CAKE_ECORRUPT;
 }
 
-/* This function runs on the lane of the log. */
+/* This function runs on a lane. A row that is erased meanwhile has no evicted entry anymore. */
 static void run_refetch(void *arg)
 {
     refetch_t *refetch = arg;
@@ -299,6 +299,16 @@ static void finish_refetch(void *arg)
     cake__free(groups->alloc, refetch);
 }
 
+/* A storage backend without concurrent reads allows only the lane of the log. */
+static cake_lane_t *choose_lane(const cake_groups_t *groups)
+{
+    cake__wal_t *wal = groups->wal;
+    if (wal->refetch_lane == NULL && (wal->storage->ops->flags & CAKE_STORAGE_CONCURRENT_READS) != 0 &&
+        groups->env->ops->lane_open(groups->env, "group-refetch", &wal->refetch_lane) != 0)
+        wal->refetch_lane = NULL;
+    return wal->refetch_lane != NULL ? wal->refetch_lane : wal->lane;
+}
+
 static void start_refetch(cake__group_replica_t *replica, uint64_t first)
 {
     cake_groups_t *groups = replica->group->groups;
@@ -322,7 +332,7 @@ static void start_refetch(cake__group_replica_t *replica, uint64_t first)
     cake__groups_expect_copies(groups, cake__raft_log_at(log, first)->data.len);
     groups->wal->is_refetching = true;
     groups->pending++;
-    groups->env->ops->lane_submit(groups->wal->lane, &refetch->work);
+    groups->env->ops->lane_submit(choose_lane(groups), &refetch->work);
 }
 
 void cake__log_cache_advance(cake__group_replica_t *replica)

@@ -4,9 +4,10 @@
  * length and its row. The readers are the state machine, the followers of a leader, the listeners of a feed, and the
  * copy that moves a log forward (wal.c). A reader that reaches an evicted entry waits until the entry is *refetched*.
  *
- * A node runs one refetch at a time, on the lane of the log. The groups share their rows, so a refetch restores the
- * entries of every replica that needs them. The rows that a snapshot covers get erased, so a replica discards such
- * entries instead of evicting them. All functions run on the event loop thread, or during recovery. */
+ * A node runs one refetch at a time, on a lane of its own, so that no commit waits for the reads. The groups share
+ * their rows, so a refetch restores the entries of every replica that needs them. The rows that a snapshot covers get
+ * erased, so a replica discards such entries instead of evicting them. All functions run on the event loop thread, or
+ * during recovery. */
 #ifndef CAKE_GROUP_LOG_LOG_CACHE_H
 #define CAKE_GROUP_LOG_LOG_CACHE_H
 

@@ -73,6 +73,7 @@ static void a_follower_catches_up_from_the_disk_of_the_leader(void **state)
     assert_int_equal(replica_on(&test, 3).applied_index, replica_on(&test, 1).last_index);
     assert_int_equal(stats_on(&test, 3).snapshots_received, 0);
     assert_int_equal(resident_bytes(&test, 1), 0);
+    assert_non_null(test.nodes[1].groups->wal->refetch_lane);
     test_close(&test);
 }
 

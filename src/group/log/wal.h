@@ -45,6 +45,7 @@ typedef enum cake__wal_state {
 typedef struct cake__wal {
     cake_storage_t *storage;
     cake_lane_t *lane;
+    cake_lane_t *refetch_lane;     /* This lane is opened when it is first needed (log_cache.h). */
     cake__wal_position_t position; /* position.row is the last durable row. */
     uint64_t start_row;            /* This was the last row when the node started. */
     uint64_t identity_row;         /* The storage ID vouches for the rows from this one on. */
@@ -66,7 +67,7 @@ typedef struct cake__wal {
     bool are_owners_due; /* The next write stores that row, or erases it if the buffer is empty. */
 
     bool is_release_due; /* A tick has to compute pinned_row again, even if little is written. */
-    bool is_refetching;  /* The lane is reading rows (log_cache.h). */
+    bool is_refetching;  /* A lane is reading rows (log_cache.h). */
     uint64_t purged_row; /* The groups have to release the rows up to this one, however short the log is. */
 
     cake__group_room_t room;
