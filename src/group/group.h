@@ -54,17 +54,24 @@ typedef struct cake__group_call {
     uint64_t deadline_ns;
     cake__group_request_kind_t kind;
     uint32_t len;
+    bool ends_request; /* The call is the last one of a request in flight. */
+    bool is_repeated;  /* The call has run in a window without effects, and waits to be sent again. */
     uint8_t data[];
 } cake__group_call_t;
 
-/* The first sent_count calls of a queue form the request that is in flight. */
+/* The first sent_count calls of a queue are in flight. They form one request, or the requests of a window. */
 typedef struct cake__group_queue {
     cake__list_t calls;
-    uint64_t sequence;  /* This is the number of that request, or 0 if there is none. */
-    uint64_t sent_term; /* The request was last sent to the leader of this term. */
+    uint64_t sequence;  /* This is the number of the first request, or 0 if there is none. */
+    uint64_t sent_term; /* The requests were last sent to the leader of this term. */
     uint64_t resend_ns;
+    uint64_t sent_bytes;
     uint32_t sent_count;
     uint32_t attempts;
+    uint64_t window_end;   /* The numbers of the window's calls are below this one. It is 0 without a window. */
+    uint64_t trip_ns;      /* The window has this round trip. */
+    uint64_t extend_ns;    /* The window gets no further request before this time. */
+    uint64_t result_bytes; /* Results of this size have arrived since the latest acknowledgment. */
 } cake__group_queue_t;
 
 typedef enum __attribute__((packed)) cake__group_lookup {
@@ -324,7 +331,7 @@ void cake__group_client_add(cake__group_call_t *call);
  * fails with CAKE_ENOTENOUGHNODES, or with CAKE_EUNCERTAIN if it has been sent before. */
 void cake__group_client_allow_drop(cake_group_t *group, cake__group_abandoned_fn is_abandoned);
 void cake__group_client_advance(cake_group_t *group);
-/* Returns the number of the request of this kind that is in flight, or 0. */
+/* Returns the number of the first request of this kind that is in flight, or 0. */
 uint64_t cake__group_client_sequence(const cake_group_t *group, cake__group_request_kind_t kind);
 /* Forgets the leader if the peer is that leader or its relay, and lets the next search start immediately. */
 void cake__group_client_reconnect(cake_group_t *group, uint16_t node_id);

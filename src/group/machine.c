@@ -68,7 +68,7 @@ static cake__state_summary_t summarize_state(const cake__group_machine_t *machin
 
 void cake__group_machine_sign(const cake__group_machine_t *machine, cake__group_request_t *header)
 {
-    header->previous_sequence = machine->checks->summary.exists ? CHECKSUM_FORMAT : 0;
+    header->previous_sequence |= machine->checks->summary.exists ? CHECKSUM_FORMAT : 0;
     header->previous_hash = machine->checks->summary.checksum;
 }
 
@@ -81,7 +81,7 @@ bool cake__group_machine_is_intact(const cake__group_machine_t *machine)
 static void compare_state(cake__group_machine_t *machine, const cake__group_request_t *header, uint64_t misfit_count)
 {
     const cake__state_summary_t *summary = &machine->checks->summary;
-    const bool is_signed = header->previous_sequence == CHECKSUM_FORMAT;
+    const bool is_signed = (uint8_t)header->previous_sequence == CHECKSUM_FORMAT;
     if (summary->exists && (is_signed || summary->misfit_count != misfit_count))
         machine->checks->comparison = (cake__state_comparison_t){
             machine->command_count, header->term, is_signed && header->previous_hash == summary->checksum};
@@ -137,6 +137,12 @@ bool cake__group_machine_admits(cake__group_machine_t *machine, const cake__grou
     if (session == NULL || session->run != request->run || session->generation != request->generation)
         return request->generation == reply->generation + 1;
     const cake_slice_t results = cake__slice(session->results, session->results_len);
+    if (request->is_windowed && request->sequence > session->sequence) {
+        cake__reader_t later = cake__reader(results.data, results.len);
+        (void)cake__group_skip_results(&later, request->sequence - session->sequence);
+        reply->results = cake__group_get_rest(&later);
+        return reply->results.len == 0;
+    }
     if (request->sequence <= session->sequence) {
         reply->sequence = session->sequence;
         reply->results = results;
@@ -153,6 +159,29 @@ static int store_results(cake__group_machine_t *machine, const cake__group_reque
     if (session != NULL && results.len > 0)
         memcpy(session->results, results.data, results.len);
     return session == NULL ? CAKE_ENOMEM : 0;
+}
+
+/* Stores the results after those that the entry keeps. */
+static int append_results(cake__group_machine_t *machine, const cake__group_request_t *header, cake_slice_t results)
+{
+    cake__group_session_t *session = *find_session(machine, header->node_id);
+    const uint64_t wanted = header->previous_sequence >> CAKE__KEPT_RESULTS_SHIFT;
+    if (wanted == 0 || session == NULL || session->run != header->run || session->sequence >= header->sequence)
+        return store_results(machine, header, results);
+    const uint64_t count = cake__min_u64(wanted, header->sequence - session->sequence);
+    cake__group_request_t first = *header;
+    first.sequence -= count;
+    cake__reader_t stored = cake__reader(session->results, session->results_len);
+    (void)cake__group_skip_results(&stored, first.sequence - session->sequence);
+    const cake_slice_t kept = cake__slice(stored.at, cake__reader_left(&stored));
+    if (cake__group_skip_results(&stored, UINT64_MAX) != count || stored.err != 0)
+        return store_results(machine, header, results);
+    memmove(session->results, kept.data, kept.len);
+    if ((session = update_session(machine, &first, kept.len + results.len)) == NULL)
+        return CAKE_ENOMEM;
+    if (results.len > 0)
+        memcpy(session->results + kept.len, results.data, results.len);
+    return 0;
 }
 
 static int refuse_version(cake__group_machine_t *machine, uint64_t version)
@@ -183,7 +212,7 @@ int cake__group_machine_record(cake__group_machine_t *machine, const cake__group
 {
     machine->command_count = outcome->number;
     machine->checks->summary = summarize_state(machine);
-    return store_results(machine, request, outcome->results);
+    return append_results(machine, request, outcome->results);
 }
 
 int cake__group_machine_replay(cake__group_machine_t *machine, const cake__group_request_t *request,

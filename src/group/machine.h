@@ -1,8 +1,16 @@
 /* machine.h: the replicated state of a group, which consists of the program's state and the client sessions.
  *
  * Sessions make each command run exactly once (Raft thesis, section 6.3). A group has one session for each node that
- * has submitted to it. A node has one request in flight per group, so a session needs only the sequence number and the
- * results of the latest request. A resent request gets those results again.
+ * has submitted to it. A session has the sequence number and the results of the latest request. A resent request gets
+ * those results again.
+ *
+ * In a window (client.c), every call has a number, and the session has the results of consecutive calls from its
+ * sequence number on. An entry says how many of the stored results are still unacknowledged, and appends its own:
+ *
+ *      session              entry                              new session
+ *      10: a b c            13: d e, keeps 2                   11: b c d e
+ *
+ * Version 0.4.0 keeps only the results of the entry. A call before the start of the session has an unknown outcome.
  *
  * A restarted node takes over its session by claiming the next generation. For example:
  *
@@ -15,13 +23,16 @@
  *
  * The state machine of an executor may answer CAKE__EXECUTED_SUMMARY (executor.h). The log entry of an executed request
  * then carries the checksum of the leader's state after its effects. The checksum takes the place of previous_hash, and
- * previous_sequence names its definition. Version 0.3.0 writes zeros there, and never reads them.
+ * the lowest byte of previous_sequence names its definition. Version 0.3.0 writes zeros there, and never reads them.
+ * The other bytes are the number of kept results. If there are any, version 0.4.0 ignores the checksum.
  *
  * The functions here are deterministic. Any thread may call them, but only one thread at a time for each machine. */
 #ifndef CAKE_GROUP_MACHINE_H
 #define CAKE_GROUP_MACHINE_H
 
 #include "group/log/chunks.h"
+
+#define CAKE__KEPT_RESULTS_SHIFT 8u
 
 typedef struct cake__group_session cake__group_session_t;
 
@@ -68,7 +79,8 @@ void cake__group_machine_destroy(cake__group_machine_t *machine);
 /* Encodes the part of a snapshot that precedes the program's state. */
 void cake__group_machine_encode_sessions(const cake__group_machine_t *machine, cake__buf_t *out);
 
-/* Returns whether the commands of the request may run. If not, *reply is their reply. */
+/* Returns whether the commands of the request may run. If not, *reply is their reply. In a window, that reply may
+ * continue with later calls. A later sequence number means that the session has lost the results before that number. */
 bool cake__group_machine_admits(cake__group_machine_t *machine, const cake__group_request_t *request,
                                 cake__group_reply_t *reply);
 /* Updates the sessions for an executed request whose effects are in the state. Returns 0 or CAKE_ENOMEM. */

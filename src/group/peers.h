@@ -55,6 +55,7 @@ typedef struct cake__group_peers {
     bool is_gossip_stale;
     bool are_hashes_stale;
     bool has_service;
+    bool allows_windows; /* No node is known to lack CAKE__FEATURE_PIPELINES (downgrade.c). */
     cake__list_t inbounds;
     uint64_t inbound_count;
     cake__group_limits_t limits; /* Tests may lower these limits after the groups have opened. */

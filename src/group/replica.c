@@ -25,6 +25,7 @@ static void send_from_core(cake__raft_t *raft, const cake__raft_message_t *messa
 
 static const cake__raft_host_t host = {.send = send_from_core,
                                        .store_chunk = cake__replica_store_chunk,
+                                       .chunk_window = cake__replica_chunk_window,
                                        .message_bytes = 1u << 20,
                                        .window_bytes = 4u << 20};
 
@@ -62,6 +63,7 @@ int cake__replica_create(cake_group_t *group, cake__raft_member_t member)
         replica->speculation = (cake__group_speculation_t *)(replica + 1);
         *replica->speculation =
             (cake__group_speculation_t){.has_predecessor = cake__group_describe(group).incarnation > 0};
+        cake__list_init(&replica->speculation->ready_slots);
         replica->machine.checks = &replica->speculation->checks;
     }
     if (replica->machine.kind == NULL) {
@@ -108,6 +110,7 @@ static void free_replica(cake__group_replica_t *replica)
             cake__group_discard_file(groups, &replica->speculation->checksums.fetch.file);
     }
     drop_leader_state(replica);
+    cake__replica_drop_early_chunks(replica);
     cake__raft_free(&replica->raft);
     cake__free(groups->alloc, replica);
     groups->pending--;
@@ -268,6 +271,11 @@ void cake__replica_on_message(cake__group_peer_t *peer, uint64_t group_id, cake_
     if (cake__downgrade_excludes(replica->group, peer, false))
         return;
     peer->shares_groups = true;
+    if (message->kind == CAKE__RAFT_INSTALL_SNAPSHOT && replica->raft.is_storing_chunk &&
+        message->term == replica->raft.hard.term && message->chunk > replica->raft.following.chunk) {
+        cake__replica_keep_early_chunk(replica, peer, body);
+        return;
+    }
     if (message->entry_count > 0 && is_congested(replica))
         message->entry_count = count_control_entries(message);
     if (cake__replica_step(replica, (cake__raft_event_t){CAKE__RAFT_RECEIVE, .message = message}) == CAKE_ECORRUPT)
@@ -432,10 +440,11 @@ void cake__replica_advance(cake__group_replica_t *replica)
         cake__downgrade_excludes(replica->group, leader, true))
         (void)cake__raft_step(raft, (cake__raft_event_t){.kind = CAKE__RAFT_LEADER_LOST});
     const cake__raft_set_t reachable = cake__replica_leads(replica) ? cake__replica_reachable(replica) : 0;
+    const cake__raft_set_t served = reachable == 0 ? 0 : reachable & ~cake__replica_await_snapshot(replica);
     cake__versions_advance(replica);
     if (is_active)
-        (void)cake__raft_step(
-            raft, (cake__raft_event_t){CAKE__RAFT_FLUSH, .reachable = without_congested(replica, reachable)});
+        (void)cake__raft_step(raft,
+                              (cake__raft_event_t){CAKE__RAFT_FLUSH, .reachable = without_congested(replica, served)});
     react_to_core(replica);
     cake__state_checksum_advance(replica);
     cake__downgrade_advance(replica);

@@ -5,7 +5,7 @@
  *   placement.c         which nodes are members, and who leads      speculation.c   the requests for an executor
  *   state_checksum.h    comparing the states of the replicas        log_cache.h     the part of the log in memory
  *   snapshot_policy.h   limiting garbage and the memory of a save   downgrade.c     members of earlier versions
- *   versions.h          the versions of the state machine */
+ *   versions.h          the versions of the state machine           slots.h         queued requests and replies */
 #ifndef CAKE_GROUP_REPLICA_H
 #define CAKE_GROUP_REPLICA_H
 
@@ -42,6 +42,7 @@ typedef struct cake__group_read {
 /* Only the replica of a group with an executor has this state. */
 typedef struct cake__group_speculation {
     struct cake__group_slot *slots;
+    cake__list_t ready_slots;
     uint64_t index; /* The machine includes the log up to the entry with this index and term, unless both are 0. */
     uint64_t term;
     uint64_t withheld;    /* A member of an earlier version needs a snapshot that covers this entry, unless it is 0. */
@@ -94,8 +95,9 @@ struct cake__group_replica {
     cake__list_t worker_link;
     uint64_t starved_ns; /* A replica that still waits for a worker at this time is unfit. */
 
-    cake__snapshot_file_t file;     /* This file holds raft.snapshot. */
-    cake__snapshot_file_t incoming; /* This file holds the chunks that have arrived from the leader. */
+    cake__snapshot_file_t file;             /* This file holds raft.snapshot. */
+    cake__snapshot_file_t incoming;         /* This file holds the chunks that have arrived from the leader. */
+    struct cake__early_chunk *early_chunks; /* These messages have arrived while a chunk was being stored. */
     cake__list_t snapshot_link;
     uint64_t snapshot_ns; /* No snapshot is taken before this time. */
     int save_failure;     /* The latest attempt has failed with this error, if snapshot_ns is not 0. */
@@ -223,7 +225,7 @@ bool cake__group_entry_decode(const cake__raft_entry_t *entry, cake__group_reque
 void cake__group_send_reply(cake_group_t *group, const cake__group_reply_t *reply);
 void cake__group_on_reply(cake_groups_t *groups, uint64_t group_id, cake_slice_t body);
 
-/* speculation.c and executor.c. These functions require replica->speculation, except for the one that drops. */
+/* speculation.c, slots.c and feed.c. These functions require replica->speculation, except for the one that drops. */
 void cake__replica_queue_execution(cake__group_replica_t *replica, const cake__group_request_t *request);
 void cake__replica_execute(cake__group_replica_t *replica);
 void cake__replica_drop_slots(cake__group_replica_t *replica);
@@ -247,7 +249,9 @@ void cake__downgrade_advance(cake__group_replica_t *replica);
 /* Returns whether the peer must not take part in the group, because it may not know that databases are sharded. If
  * is_certain is true, a peer whose version is unknown does not count. peer may be NULL. */
 bool cake__downgrade_excludes(const cake_group_t *group, const cake__group_peer_t *peer, bool is_certain);
-/* Updates groups->has_shards. The function runs several times per second. */
+/* Returns whether the peer is known to drop the requests of a window. peer may be NULL. */
+bool cake__downgrade_rejects_windows(const cake__group_peer_t *peer);
+/* Updates has_shards and allows_windows. The function runs several times per second. */
 void cake__downgrade_tick(cake_groups_t *groups);
 
 /* snapshots.c */
@@ -259,6 +263,12 @@ void cake__replica_save_if_due(cake__group_replica_t *replica);
 /* Reads the chunk that the message names, and passes the complete message to `send`. */
 void cake__replica_send_chunk(cake__group_replica_t *replica, const cake__raft_message_t *message,
                               cake__replica_send_fn send);
+/* Returns the members that get no messages, because a new snapshot will serve them better than the log. */
+cake__raft_set_t cake__replica_await_snapshot(cake__group_replica_t *replica);
+unsigned cake__replica_chunk_window(cake__raft_t *raft, cake__raft_id_t member);
+/* Keeps a message with a chunk until the previous chunk is stored, or drops the message. */
+void cake__replica_keep_early_chunk(cake__group_replica_t *replica, cake__group_peer_t *peer, cake_slice_t message);
+void cake__replica_drop_early_chunks(cake__group_replica_t *replica);
 bool cake__replica_store_chunk(cake__raft_t *raft, const cake__raft_message_t *message);
 /* Starts to append a chunk to a file of repair.c. Returns false if it cannot. */
 bool cake__replica_store_fetched_chunk(cake__group_replica_t *replica, const cake__raft_message_t *message,

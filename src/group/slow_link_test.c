@@ -23,8 +23,8 @@ static size_t count_bytes(const scene_t *scene)
     return (size_t)(scene->slow_host->line_in.bytes + scene->slow_host->line_out.bytes);
 }
 
-/* Node 3 returns behind the slow link, after the leader has compacted the entries that node 3 lacks. */
-static void start_transfer(scene_t *scene)
+/* Node 3 is down, and the leader has compacted the entries that node 3 lacks. */
+static void prepare_snapshot(scene_t *scene)
 {
     test_cluster_t *test = &scene->test;
     test->options.snapshot_after_bytes = 1;
@@ -34,8 +34,13 @@ static void start_transfer(scene_t *scene)
     test->nodes[1].padding_bytes = SNAPSHOT_BYTES;
     for (int64_t count = 21; group_on(test, 1, "g")->replica->file.bytes < SNAPSHOT_BYTES; count++)
         assert_int_equal(add(test, 1), count);
+}
+
+static void start_transfer(scene_t *scene)
+{
+    prepare_snapshot(scene);
     slow_down(scene, 3);
-    restart_node(test, 3);
+    restart_node(&scene->test, 3);
 }
 
 static void finish_transfer(scene_t *scene)
@@ -67,6 +72,58 @@ static void a_snapshot_resumes_after_a_broken_connection(void **state)
     assert_int_equal(stats_on(&scene.test, 3).snapshots_received, 0);
     cluster_cut_off(&scene.test.voting.cluster, 3, false);
     finish_transfer(&scene);
+}
+
+/* Returns the simulated milliseconds from the first stored chunk to the last one. */
+static uint64_t time_transfer(scene_t *scene)
+{
+    uint64_t ms = 0;
+    for (; stats_on(&scene->test, 3).snapshots_received == 0; wait_ms(&scene->test, 1)) {
+        const cake_group_t *group = cake__map_get(&scene->test.nodes[3].groups->by_name, cake__slice_str("g"));
+        ms += group->replica->incoming.chunk_count > 0;
+    }
+    return ms;
+}
+
+/* The simulator can change the size of its buffers only while no connection exists. */
+static void enlarge_stream_buffers(test_cluster_t *test)
+{
+    for (int id = 1; id <= 2; id++)
+        crash_node(test, id);
+    wait_ms(test, 1000);
+    test->voting.cluster.world->options.stream_buffer_bytes = SNAPSHOT_BYTES;
+    for (int id = 1; id <= 2; id++)
+        restart_node(test, id);
+    assert_int_equal(cake_group_transfer(group_on(test, 1, "g"), 1), 0);
+}
+
+/* The seven chunks after the first one need three round trips instead of seven. */
+static void several_chunks_share_a_long_round_trip(void **state)
+{
+    const uint64_t trip_ms = 80;
+    scene_t scene = {0};
+    prepare_snapshot(&scene);
+    enlarge_stream_buffers(&scene.test);
+    cake__host_t *leader = scene.test.voting.cluster.members[1].host;
+    cake__world_slow_link(leader->world, cake__host_number(leader),
+                          cake__host_number(scene.test.voting.cluster.members[3].host), trip_ms * CAKE_NS_PER_MS);
+    restart_node(&scene.test, 3);
+    assert_in_range(time_transfer(&scene), 2 * trip_ms, 4 * trip_ms);
+    test_close(&scene.test);
+}
+
+/* A further chunk would delay the records of the other groups by two more seconds. */
+static void a_slow_link_carries_one_chunk_at_a_time(void **state)
+{
+    scene_t scene = {0};
+    start_transfer(&scene);
+    const cake__raft_t *raft = &group_on(&scene.test, 1, "g")->replica->raft;
+    while (stats_on(&scene.test, 3).snapshots_received == 0) {
+        for (unsigned i = 0; i < raft->config.count; i++)
+            assert_true(raft->leading->progress[i].next_chunk <= raft->leading->progress[i].chunk + 1);
+        wait_ms(&scene.test, 20);
+    }
+    test_close(&scene.test);
 }
 
 /* The connection stays intact, so only a receipt lets the leader send the first chunk again. */
@@ -127,6 +184,8 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_snapshot_crosses_the_link_once),
         cmocka_unit_test(a_snapshot_resumes_after_a_broken_connection),
+        cmocka_unit_test(several_chunks_share_a_long_round_trip),
+        cmocka_unit_test(a_slow_link_carries_one_chunk_at_a_time),
         cmocka_unit_test(a_chunk_that_the_follower_could_not_store_is_sent_again),
         cmocka_unit_test(copies_of_a_large_command_and_its_reply_do_not_pile_up),
         cmocka_unit_test(a_half_sent_entry_is_not_continued_with_other_records),

@@ -4,6 +4,8 @@
 #define XXH_NO_STDLIB
 #include <xxhash.h>
 
+#define WINDOWED_KIND 0x80u /* This byte stands for CAKE__GROUP_EXECUTE in a window. */
+
 uint64_t cake__group_checksum(cake_slice_t bytes, uint64_t seed)
 {
     return XXH64(bytes.data == NULL ? "" : bytes.data, bytes.len, seed);
@@ -14,6 +16,16 @@ cake_slice_t cake__group_get_rest(cake__reader_t *reader)
     const cake_slice_t rest = cake__slice(reader->at, cake__reader_left(reader));
     reader->at = reader->end;
     return rest;
+}
+
+uint64_t cake__group_skip_results(cake__reader_t *results, uint64_t most)
+{
+    uint64_t count = 0;
+    for (; count < most && results->err == 0 && cake__reader_left(results) > 0; count++) {
+        (void)cake__get_u32(results);
+        (void)cake__get_bytes(results, cake__get_u32(results));
+    }
+    return count;
 }
 
 void cake__wal_position_encode(const cake__wal_position_t *position, cake__buf_t *out)
@@ -78,6 +90,8 @@ void cake__group_heartbeat_encode(const cake__group_heartbeat_t *heartbeat, cake
     cake__put_u64(out, heartbeat->echo_ns);
     cake__put_u64(out, heartbeat->room_bytes);
     cake__put_string(out, heartbeat->disk_path);
+    if (heartbeat->held_ns != 0)
+        cake__put_u64(out, heartbeat->held_ns);
 }
 
 bool cake__group_heartbeat_decode(cake_slice_t bytes, cake__group_heartbeat_t *out)
@@ -98,13 +112,14 @@ bool cake__group_heartbeat_decode(cake_slice_t bytes, cake__group_heartbeat_t *o
         out->echo_ns = cake__get_u64(&reader);
         out->room_bytes = cake__get_u64(&reader);
         out->disk_path = cake__get_string(&reader, CAKE__SPACE_PATH_BYTES - 1);
+        out->held_ns = reader.err == 0 && cake__reader_left(&reader) >= sizeof(uint64_t) ? cake__get_u64(&reader) : 0;
     }
     return reader.err == 0;
 }
 
 void cake__group_request_encode(const cake__group_request_t *request, cake__buf_t *out)
 {
-    cake__put_u8(out, (uint8_t)request->kind);
+    cake__put_u8(out, request->is_windowed ? WINDOWED_KIND : (uint8_t)request->kind);
     cake__put_u16(out, request->node_id);
     cake__put_u64(out, request->run);
     cake__put_varint(out, request->generation);
@@ -119,7 +134,9 @@ void cake__group_request_encode(const cake__group_request_t *request, cake__buf_
 bool cake__group_request_decode(cake_slice_t bytes, cake__group_request_t *out)
 {
     cake__reader_t reader = cake__reader(bytes.data, bytes.len);
-    out->kind = (cake__group_request_kind_t)cake__get_u8(&reader);
+    const uint8_t kind = cake__get_u8(&reader);
+    out->is_windowed = kind == WINDOWED_KIND;
+    out->kind = out->is_windowed ? CAKE__GROUP_EXECUTE : (cake__group_request_kind_t)kind;
     out->node_id = cake__get_u16(&reader);
     out->run = cake__get_u64(&reader);
     out->generation = cake__get_varint(&reader);
@@ -168,10 +185,7 @@ bool cake__group_reply_decode(cake_slice_t bytes, cake__group_reply_t *out)
     out->generation = cake__get_varint(&reader);
     out->term = cake__get_varint(&reader);
     out->results = cake__slice(reader.at, cake__reader_left(&reader));
-    while (reader.err == 0 && cake__reader_left(&reader) > 0) {
-        (void)cake__get_u32(&reader);
-        (void)cake__get_bytes(&reader, cake__get_u32(&reader));
-    }
+    (void)cake__group_skip_results(&reader, UINT64_MAX);
     return reader.err == 0;
 }
 

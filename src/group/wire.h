@@ -44,11 +44,13 @@ _Static_assert(2 * sizeof(cake__raft_config_t) <= CAKE__GROUP_HEADERS_MAX,
 
 /* The code reads its limits from this struct, so that tests can reach them with little data. */
 typedef struct cake__group_limits {
-    size_t batch_bytes;   /* An executor takes no further item once the outcome of its request has this size. */
-    size_t copy_bytes;    /* A copy of this size ends the turn (group.h). */
-    size_t outcome_bytes; /* CAKE__GROUP_OUTCOME_MAX */
-    size_t entry_bytes;   /* CAKE__GROUP_ENTRY_MAX */
-    size_t record_bytes;  /* CAKE__GROUP_RECORD_MAX */
+    size_t batch_bytes;    /* An executor takes no further item once the outcome of its request has this size. */
+    size_t copy_bytes;     /* A copy of this size ends the turn (group.h). */
+    size_t outcome_bytes;  /* CAKE__GROUP_OUTCOME_MAX */
+    size_t entry_bytes;    /* CAKE__GROUP_ENTRY_MAX */
+    size_t record_bytes;   /* CAKE__GROUP_RECORD_MAX */
+    uint64_t long_trip_ns; /* From this round trip on, a node keeps several requests or chunks in flight. */
+    uint64_t window_calls; /* A window reserves the numbers for this many calls (client.c). */
 } cake__group_limits_t;
 
 /* Returns the real limits for the divisor 1. Any other divisor also removes the allowance for the entries of version
@@ -60,7 +62,9 @@ static inline cake__group_limits_t cake__group_limits(unsigned divisor)
                                   .copy_bytes = 16 * (size_t)CAKE__GROUP_BATCH_BYTES / divisor,
                                   .outcome_bytes = common_bytes - 2 * (size_t)CAKE__GROUP_HEADERS_MAX,
                                   .entry_bytes = common_bytes - CAKE__GROUP_HEADERS_MAX,
-                                  .record_bytes = divisor == 1 ? CAKE__GROUP_RECORD_MAX : common_bytes};
+                                  .record_bytes = divisor == 1 ? CAKE__GROUP_RECORD_MAX : common_bytes,
+                                  .long_trip_ns = 3000000u / divisor,
+                                  .window_calls = (1u << 20) / divisor};
 }
 
 typedef enum cake__group_record_kind {
@@ -118,6 +122,7 @@ typedef struct cake__group_heartbeat {
     uint64_t echo_ns;    /* This is sent_ns of the latest heartbeat in the other direction, or 0. */
     uint64_t room_bytes; /* The sender's disk has this much room (disk_reserve.h). UINT64_MAX means no known limit. */
     cake_slice_t disk_path; /* The path is empty while the disk has room for the largest entry. */
+    uint64_t held_ns; /* The echoed heartbeat has arrived this long before sent_ns. It is 0 up to version 0.4.0. */
 } cake__group_heartbeat_t;
 
 typedef enum cake__group_request_kind {
@@ -141,6 +146,9 @@ typedef struct cake__group_request {
     cake_slice_t items; /* Each item is a string with a varint length. */
     uint64_t term;      /* Only the leader of this term may execute the request. Other kinds have no term. */
     uint64_t version;   /* In the log, commands have this stamp (versions.h). The values 0 and 1 are equivalent. */
+    /* The request for an executor belongs to a window (client.c), and `sequence` is the number of its first call.
+     * Without items, the request acknowledges the earlier calls. Version 0.4.0 rejects such a request. */
+    bool is_windowed;
 } cake__group_request_t;
 
 /* In the log, this struct replaces the items of an executed request. */
@@ -194,6 +202,8 @@ static inline bool cake__buf_keep(cake__buf_t *buffer, size_t earlier_len)
 uint64_t cake__group_checksum(cake_slice_t bytes, uint64_t seed);
 /* Consumes and returns all remaining bytes. */
 cake_slice_t cake__group_get_rest(cake__reader_t *reader);
+/* Consumes at most this many results of a reply, and returns their number. */
+uint64_t cake__group_skip_results(cake__reader_t *results, uint64_t most);
 
 void cake__wal_position_encode(const cake__wal_position_t *position, cake__buf_t *out);
 cake__wal_position_t cake__wal_position_decode(cake__reader_t *reader);

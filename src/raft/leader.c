@@ -53,12 +53,20 @@ static size_t send_entries(cake__raft_t *raft, cake__raft_id_t to, cake__raft_pr
     return count;
 }
 
-static void send_chunk(cake__raft_t *raft, cake__raft_id_t to, cake__raft_progress_t *progress)
+/* A transfer starts, and resumes after a loss, with a single chunk. */
+static void send_chunks(cake__raft_t *raft, cake__raft_id_t to, cake__raft_progress_t *progress)
 {
-    const cake__raft_message_t request = {
-        .kind = CAKE__RAFT_INSTALL_SNAPSHOT, .snapshot = &raft->snapshot, .chunk = progress->chunk};
+    if (progress->is_due)
+        progress->next_chunk = progress->chunk;
+    progress->is_chunk_prompt &= !progress->is_due;
     progress->is_due = false;
-    cake__raft_send(raft, to, request);
+    const bool has_window = progress->is_chunk_prompt && raft->host->chunk_window != NULL;
+    const uint64_t end = (uint64_t)progress->chunk + (has_window ? raft->host->chunk_window(raft, to) : 1);
+    for (; progress->next_chunk < cake__min_u64(end, raft->snapshot.chunk_count); progress->next_chunk++) {
+        const cake__raft_message_t request = {
+            .kind = CAKE__RAFT_INSTALL_SNAPSHOT, .snapshot = &raft->snapshot, .chunk = progress->next_chunk};
+        cake__raft_send(raft, to, request);
+    }
 }
 
 static bool is_window_open(const cake__raft_t *raft, const cake__raft_progress_t *progress)
@@ -86,8 +94,7 @@ static void replicate_to(cake__raft_t *raft, cake__raft_id_t to, cake__raft_prog
             (void)send_entries(raft, to, progress, 0);
         break;
     case CAKE__RAFT_SNAPSHOTTING:
-        if (progress->is_due)
-            send_chunk(raft, to, progress);
+        send_chunks(raft, to, progress);
         break;
     }
 }

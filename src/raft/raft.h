@@ -37,6 +37,9 @@ typedef struct cake__raft_host {
     bool (*store_chunk)(cake__raft_t *raft, const cake__raft_message_t *message);
     uint64_t message_bytes; /* This limits the size of a message that has several entries. */
     uint64_t window_bytes;  /* A leader pauses when a follower has this many unacknowledged bytes. */
+    /* Returns how many chunks may be on their way to the member. NULL means one chunk. The core drops a chunk that
+     * arrives while is_storing_chunk is true, so the member's host has to delay such messages. */
+    unsigned (*chunk_window)(cake__raft_t *raft, cake__raft_id_t member);
 } cake__raft_host_t;
 
 typedef enum cake__raft_role {
@@ -60,7 +63,7 @@ static inline bool cake__raft_hard_state_equal(cake__raft_hard_state_t a, cake__
 typedef enum cake__raft_flow {
     CAKE__RAFT_PROBING,      /* The leader searches for the last matching entry, with one message at a time. */
     CAKE__RAFT_PIPELINING,   /* The leader sends new entries without waiting for replies. */
-    CAKE__RAFT_SNAPSHOTTING, /* The follower needs compacted entries, so the leader sends one chunk at a time. */
+    CAKE__RAFT_SNAPSHOTTING, /* The follower needs compacted entries, so the leader sends its snapshot. */
 } cake__raft_flow_t;
 
 /* This struct holds what a leader knows about one follower. Invariant: match < next <= log.last + 1. */
@@ -70,9 +73,11 @@ typedef struct cake__raft_progress {
     uint64_t commit;     /* This is the commit index that the follower has reported. */
     uint64_t round;      /* This is the latest read round that the follower has echoed. */
     uint32_t chunk;      /* This is the chunk that the follower expects. */
+    uint32_t next_chunk; /* The chunks before this one are on their way. */
     uint32_t idle_ticks; /* This many RETRY events have passed since the follower made progress. */
     cake__raft_flow_t flow;
-    bool is_due; /* The next FLUSH sends a message even if there are no new entries. */
+    bool is_due;          /* The next FLUSH sends a message even if there are no new entries. */
+    bool is_chunk_prompt; /* The follower has stored its latest chunk promptly, so several chunks may be sent. */
 } cake__raft_progress_t;
 
 typedef struct cake__raft_leading {

@@ -3,6 +3,8 @@
 #include "raft/internal.h"
 
 #define TRAILING_BYTES (32u << 20)
+/* A chunk that takes this many RETRY events shows a slow link, where further chunks would only delay other messages. */
+#define SLOW_TICKS 5u
 
 static void request_chunk(cake__raft_t *raft)
 {
@@ -59,9 +61,11 @@ void cake__raft_on_snapshot_reply(cake__raft_t *raft, const cake__raft_message_t
     if (progress == NULL || progress->flow != CAKE__RAFT_SNAPSHOTTING || reply->index != raft->snapshot.index ||
         reply->chunk == progress->chunk || reply->chunk >= raft->snapshot.chunk_count)
         return;
+    progress->is_due = reply->chunk < progress->chunk;
+    progress->is_chunk_prompt = progress->idle_ticks < SLOW_TICKS;
     progress->chunk = (uint32_t)reply->chunk;
+    progress->next_chunk = (uint32_t)cake__max_u64(progress->next_chunk, progress->chunk);
     progress->idle_ticks = 0;
-    progress->is_due = true;
 }
 
 static void restart_transfers(cake__raft_t *raft)

@@ -35,10 +35,27 @@ static bool has_shard_replica(const cake_groups_t *groups)
     return false;
 }
 
+bool cake__downgrade_rejects_windows(const cake__group_peer_t *peer)
+{
+    return is_known_to_lack(peer, CAKE__FEATURE_PIPELINES);
+}
+
+/* Any node may become the leader, and an earlier version cannot say what has happened to the calls of a window. */
+static bool allows_windows(const cake_groups_t *groups)
+{
+    CAKE__GROUP_PEERS_FOR_EACH(peer, groups)
+    {
+        if (cake__downgrade_rejects_windows(peer))
+            return false;
+    }
+    return true;
+}
+
 /* Only a node that is in contact with the database can find out that no database is sharded anymore. */
 void cake__downgrade_tick(cake_groups_t *groups)
 {
     const bool had_shards = groups->has_shards;
+    groups->peers->allows_windows = allows_windows(groups);
     groups->has_shards = cake__groups_have_shards(groups);
     if (!groups->has_shards || !cake__feed_state(groups->database).is_fed || groups->database->executor->needs_shards ||
         has_shard_replica(groups))

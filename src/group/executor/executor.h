@@ -154,7 +154,8 @@ void cake__groups_list_names(cake_groups_t *groups, const char *prefix, void (*f
                              void *arg);
 /* Fails the calls in progress, and closes the group. */
 void cake__executor_detach(cake__executor_t *executor);
-/* Sends an item to the leader. The function works like cake_group_submit_async. */
+/* Sends an item to the leader. The function works like cake_group_submit_async. The items of a node run, and get their
+ * results, in their order. Only an item with a long result and without effects may run again after later items. */
 int cake__executor_submit(cake__executor_t *executor, cake_slice_t item, cake_group_fn fn, void *arg);
 /* Sends the item that consists of these two parts. */
 int cake__executor_submit_parts(cake__executor_t *executor, const cake_slice_t parts[2], cake_group_fn fn, void *arg);

@@ -1,34 +1,10 @@
-/* speculation.c runs the requests for an executor on the leader, and releases their replies. See executor.h. */
-#include "group/replica.h"
+/* speculation.c runs the requests for an executor on the leader. See executor.h and slots.h. */
+#include "group/executor/slots.h"
 #include "node/features.h"
 
-/* A node can restart any number of times in one term. The leader keeps the slots of this many runs of each node, and so
- * assumes that a copy of a request is not still in transit after its node has restarted that often. */
-#define RUNS_KEPT 4u
 /* The log keeps the result of a read if it is smaller than this fraction of a batch, which is 64 bytes. */
 #define SMALL_RESULT_SHARE 16384u
-#define ABRIDGE_MS         5000u
 #define ENTRY_HEADER_BYTES 96u /* The rest of an entry rarely needs more than this size. */
-
-typedef enum slot_stage {
-    SLOT_QUEUED,
-    SLOT_RUNNING, /* A worker runs the request. */
-    SLOT_WAITING, /* The reply waits for its barrier. */
-    SLOT_ANSWERED,
-} slot_stage_t;
-
-/* A slot holds the latest request that one run of a node has sent in this term. */
-typedef struct cake__group_slot {
-    struct cake__group_slot *next;
-    slot_stage_t stage;
-    cake__group_request_t request;
-    cake__buf_t bytes; /* These are the items of the request, and later its results. */
-    uint64_t generation;
-    cake__buf_t abridged; /* This version replaces large results at abridge_ns, so an idle node does not keep them. */
-    uint64_t abridge_ns;
-    uint64_t resend_ns; /* A large reply may be on its way until this time. */
-    cake__raft_barrier_t barrier;
-} slot_t;
 
 /* An attempt is one execution of a request. */
 typedef struct attempt {
@@ -37,97 +13,27 @@ typedef struct attempt {
     cake__group_request_t request;
     cake__execution_outcome_t outcome;
     uint64_t generation;
-    cake__execution_t execution; /* The event loop thread prepares these members, because a worker cannot. */
-    cake__buf_t items;           /* A worker borrows the items from their slot. */
+    cake__execution_t execution;    /* The event loop thread prepares these members, because a worker cannot. */
+    cake__queued_request_t *queued; /* The attempt owns the items, unless this member is NULL. */
     cake__buf_t results;
     cake__buf_t effects;
     cake__buf_t logged; /* The log gets these bytes instead of the first `abridged` bytes of the results. */
     size_t abridged;
+    cake__buf_t earlier; /* The entry starts with these results of the window's unlogged calls. */
+    uint64_t earlier_count;
+    uint64_t kept_count; /* The session keeps the results of this many calls before those. */
+    bool is_new;         /* The session has admitted the request. */
     unsigned item_count; /* This many items have run. */
     bool may_repeat;     /* The client understands CAKE__GROUP_REPEAT. */
     bool is_refused;     /* The voters disagree on the time, so no item runs. */
     char full_disk[CAKE__FULL_DISK_BYTES];
 } attempt_t;
 
-/* ---- Slots ------------------------------------------------------------------------------------------------------- */
-
-static slot_t *find_slot(const cake__group_replica_t *replica, const cake__group_request_t *request)
-{
-    slot_t *slot = replica->speculation->slots;
-    while (slot != NULL && (slot->request.node_id != request->node_id || slot->request.run != request->run))
-        slot = slot->next;
-    return slot;
-}
-
-static void drop_slot(const cake__group_replica_t *replica, slot_t **link)
-{
-    slot_t *slot = *link;
-    *link = slot->next;
-    cake__buf_free(&slot->abridged);
-    cake__buf_free(&slot->bytes);
-    cake__free(replica->group->groups->alloc, slot);
-}
-
-/* The newest slot is the first one in the list. */
-static slot_t *add_slot(cake__group_replica_t *replica, uint16_t node_id)
-{
-    slot_t **link = &replica->speculation->slots;
-    for (unsigned runs = 0; *link != NULL && ((*link)->request.node_id != node_id || ++runs < RUNS_KEPT);)
-        link = &(*link)->next;
-    if (*link != NULL)
-        drop_slot(replica, link);
-    const cake_alloc_t *alloc = replica->group->groups->alloc;
-    slot_t *slot = cake__malloc(alloc, sizeof *slot);
-    if (slot != NULL) {
-        *slot = (slot_t){.next = replica->speculation->slots, .stage = SLOT_ANSWERED, .bytes.alloc = alloc};
-        replica->speculation->slots = slot;
-    }
-    return slot;
-}
-
-void cake__replica_drop_slots(cake__group_replica_t *replica)
-{
-    while (replica->speculation != NULL && replica->speculation->slots != NULL)
-        drop_slot(replica, &replica->speculation->slots);
-}
-
-static void send_slot_reply(const cake__group_replica_t *replica, slot_t *slot)
-{
-    const cake__group_request_t *request = &slot->request;
-    const cake_groups_t *groups = replica->group->groups;
-    const bool is_large = slot->bytes.len >= groups->peers->limits.copy_bytes;
-    slot->stage = SLOT_ANSWERED;
-    slot->resend_ns = is_large ? cake__groups_after_ms(groups, slot->bytes.len / CAKE__GROUP_BYTES_PER_MS / 4) : 0;
-    slot->abridge_ns = cake__groups_after_ms(groups, ABRIDGE_MS);
-    cake__group_send_reply(replica->group,
-                           &(cake__group_reply_t){request->node_id, request->run, request->sequence, slot->generation,
-                                                  cake__buf_slice(&slot->bytes), request->term});
-}
-
 void cake__replica_queue_execution(cake__group_replica_t *replica, const cake__group_request_t *request)
 {
-    slot_t *slot = find_slot(replica, request);
     if (request->term != replica->raft.hard.term)
         return;
-    if (slot != NULL && request->sequence <= slot->request.sequence) {
-        if (request->sequence == slot->request.sequence && slot->stage == SLOT_ANSWERED &&
-            slot->resend_ns <= replica->group->groups->now_ns)
-            send_slot_reply(replica, slot);
-        return;
-    }
-    cake__buf_t items = {.alloc = replica->group->groups->alloc};
-    cake__put_bytes(&items, request->items.data, request->items.len);
-    if (items.err != 0 || (slot == NULL && (slot = add_slot(replica, request->node_id)) == NULL)) {
-        cake__buf_free(&items);
-        return;
-    }
-    cake__buf_free(&slot->bytes);
-    cake__buf_free(&slot->abridged);
-    slot->bytes = items;
-    slot->request = *request;
-    slot->request.items = cake__buf_slice(&items);
-    slot->stage = SLOT_QUEUED;
-    cake__group_touch(replica->group);
+    cake__slots_receive(replica, request);
 }
 
 /* ---- Attempts ---------------------------------------------------------------------------------------------------- */
@@ -138,8 +44,9 @@ static void prepare_execution(attempt_t *attempt)
     const uint64_t room_bytes = cake__replica_room(replica, attempt->full_disk);
     const bool is_first_history =
         !replica->speculation->has_predecessor && cake__replica_history(replica) == replica->group->id;
-    attempt->logged.alloc = replica->group->groups->alloc;
+    attempt->logged.alloc = attempt->earlier.alloc = replica->group->groups->alloc;
     attempt->may_repeat =
+        attempt->request.is_windowed ||
         cake__node_understands(replica->group->groups->node, attempt->request.node_id, CAKE__FEATURE_BOUNDS);
     attempt->execution = (cake__execution_t){.history = is_first_history ? 0 : cake__replica_history(replica),
                                              .state = replica->machine.state,
@@ -222,6 +129,33 @@ static void refuse_items(attempt_t *attempt)
     }
 }
 
+/* Answers the calls that have run under an earlier leader. */
+static void recall_results(attempt_t *attempt, const cake__group_reply_t *known)
+{
+    const cake__group_request_t *request = &attempt->request;
+    const uint64_t end = attempt->queued->end;
+    cake__reader_t results = cake__reader(known->results.data, known->results.len);
+    if (known->sequence == request->sequence) {
+        (void)cake__group_skip_results(&results, request->is_windowed ? end - request->sequence : UINT64_MAX);
+        cake__put_bytes(&attempt->results, known->results.data, known->results.len - cake__reader_left(&results));
+    } else if (request->is_windowed) {
+        for (uint64_t call = request->sequence; call < cake__min_u64(known->sequence, end); call++)
+            cake__put_u64(&attempt->results, (uint32_t)CAKE_EUNCERTAIN);
+    }
+}
+
+/* The next leader must not run an earlier call of the window after the effects of a later one. The entry therefore
+ * includes the results of the unacknowledged calls that have had no effects, as if they were part of its request. */
+static void collect_earlier_results(attempt_t *attempt, const cake__group_slot_t *slot)
+{
+    if (slot == NULL || !attempt->request.is_windowed || attempt->effects.len == 0 ||
+        attempt->outcome != CAKE__EXECUTED)
+        return;
+    attempt->earlier_count = cake__slot_list_unlogged(slot, &attempt->earlier);
+    const uint64_t first = attempt->request.sequence - attempt->earlier_count;
+    attempt->kept_count = first - cake__min_u64(slot->oldest, first);
+}
+
 /* Appends effects that the state already includes. After an error, the state has to be rebuilt. */
 static int log_effects(cake__group_replica_t *replica, cake__group_request_t header, cake_slice_t results,
                        cake_slice_t effects)
@@ -266,7 +200,22 @@ static int log_attempt(attempt_t *attempt)
     if (attempt->outcome == CAKE__POSTPONED)
         return log_own_effects(replica, effects);
     attempt->generation = attempt->request.generation;
-    return log_effects(replica, attempt->request, results_for_log(attempt), effects);
+    cake__group_request_t header = attempt->request;
+    header.is_windowed = false;
+    header.sequence -= attempt->earlier_count;
+    header.previous_sequence = attempt->kept_count << CAKE__KEPT_RESULTS_SHIFT;
+    const cake_slice_t results = results_for_log(attempt);
+    if (attempt->earlier_count == 0)
+        return log_effects(replica, header, results, effects);
+    cake__put_bytes(&attempt->earlier, results.data, results.len);
+    return attempt->earlier.err != 0 ? attempt->earlier.err
+                                     : log_effects(replica, header, cake__buf_slice(&attempt->earlier), effects);
+}
+
+static uint64_t count_results(const attempt_t *attempt)
+{
+    cake__reader_t results = cake__reader(attempt->results.data, attempt->results.len);
+    return cake__group_skip_results(&results, UINT64_MAX);
 }
 
 /* An outcome that fits into no entry or reply is undone, and each of its items fails with CAKE_ETOOBIG. */
@@ -274,11 +223,10 @@ static void reject_if_too_large(attempt_t *attempt)
 {
     cake__group_replica_t *replica = attempt->job.replica;
     cake__buf_t *results = &attempt->results;
-    size_t count = 0;
-    if (results->err != 0 || results->len + attempt->effects.len <= replica->group->groups->peers->limits.outcome_bytes)
+    const size_t len = attempt->earlier.len + results->len + attempt->effects.len;
+    if (results->err != 0 || len <= replica->group->groups->peers->limits.outcome_bytes)
         return;
-    for (size_t at = 0; at < results->len; count++)
-        at += 8 + (size_t)cake__load_le(results->data + at + 4, 4);
+    uint64_t count = count_results(attempt);
     cake__buf_clear(results);
     attempt->abridged = 0;
     while (count-- > 0)
@@ -304,58 +252,66 @@ static int settle_effects(attempt_t *attempt, bool is_current)
     return err;
 }
 
-static void keep_results(attempt_t *attempt, slot_t *slot)
+/* Returns NULL if there is no memory. A reply without results answers the whole request. */
+static cake__kept_reply_t *make_reply(attempt_t *attempt)
 {
+    cake__group_replica_t *replica = attempt->job.replica;
+    const cake__group_request_t *request = &attempt->request;
     const cake__buf_t empty = {.alloc = attempt->results.alloc};
-    if (attempt->results.len >= attempt->execution.batch_bytes / 4 &&
+    const bool has_effects = attempt->effects.len > 0, is_numbered = request->is_windowed && attempt->results.len > 0;
+    cake__kept_reply_t *reply = cake__malloc(empty.alloc, sizeof *reply);
+    if (reply == NULL)
+        return NULL;
+    if (!has_effects)
+        (void)cake__replica_step(replica, (cake__raft_event_t){.kind = CAKE__RAFT_READ});
+    *reply =
+        (cake__kept_reply_t){.sequence = request->sequence,
+                             .end = is_numbered ? request->sequence + count_results(attempt) : attempt->queued->end,
+                             .generation = attempt->generation,
+                             .is_unlogged = is_numbered && attempt->is_new && !has_effects};
+    reply->barrier = (cake__raft_barrier_t){.term = request->term,
+                                            .round = has_effects ? 0 : cake__raft_read_barrier(&replica->raft).round,
+                                            .index = replica->speculation->index};
+    if ((reply->is_unlogged || attempt->results.len >= attempt->execution.batch_bytes / 4) &&
         results_for_log(attempt).len < attempt->results.len) {
-        slot->abridged = attempt->logged;
+        reply->abridged = attempt->logged;
         attempt->logged = empty;
     }
-    cake__buf_free(&slot->bytes);
-    slot->bytes = attempt->results;
+    reply->results = attempt->results;
     attempt->results = empty;
+    return reply;
 }
 
-/* Every attempt ends here, whatever its outcome. Returns whether the request has to continue on a worker. */
+/* Every attempt ends here, whatever its outcome. Returns whether the request has to continue on a worker. A request
+ * without a reply runs again, and then gets the results of its logged calls from the session. */
 static bool conclude_attempt(attempt_t *attempt)
 {
     cake__group_replica_t *replica = attempt->job.replica;
-    reject_if_too_large(attempt);
-    const bool has_effects = attempt->effects.len > 0;
     const bool is_current = cake__replica_leads(replica) && replica->raft.hard.term == attempt->request.term;
-    slot_t *slot = is_current ? find_slot(replica, &attempt->request) : NULL;
+    cake__group_slot_t *slot = is_current ? cake__slots_find_running(replica, attempt->queued) : NULL;
+    collect_earlier_results(attempt, slot);
+    reject_if_too_large(attempt);
     const int err = settle_effects(attempt, is_current);
-    if (slot == NULL || slot->request.sequence != attempt->request.sequence)
+    if (slot == NULL)
         return false;
-    if (err != 0)
+    const bool is_postponed = err == 0 && attempt->outcome == CAKE__POSTPONED;
+    if (err == 0 && !is_postponed && attempt->effects.len > 0)
+        cake__slot_mark_logged(slot);
+    cake__kept_reply_t *reply = err != 0 || is_postponed ? NULL : make_reply(attempt);
+    if (reply == NULL && !is_postponed)
         (void)cake__group_wake_after(replica->group, CAKE__GROUP_RETRY_MS);
-    if (err != 0 || attempt->outcome == CAKE__POSTPONED) {
-        slot->stage = SLOT_QUEUED;
-        if (attempt->items.data != NULL) {
-            cake__buf_free(&slot->bytes);
-            slot->bytes = attempt->items;
-            slot->request.items = cake__buf_slice(&slot->bytes);
-            attempt->items = (cake__buf_t){.alloc = slot->bytes.alloc};
-        }
-        return err == 0 && replica->phase == CAKE__MACHINE_IDLE;
-    }
-    if (!has_effects)
-        (void)cake__replica_step(replica, (cake__raft_event_t){.kind = CAKE__RAFT_READ});
-    slot->stage = SLOT_WAITING;
-    slot->barrier = (cake__raft_barrier_t){.round = has_effects ? 0 : cake__raft_read_barrier(&replica->raft).round,
-                                           .index = replica->speculation->index};
-    slot->generation = attempt->generation;
-    keep_results(attempt, slot);
-    return false;
+    cake__slot_finish(replica, slot, attempt->queued, reply);
+    attempt->queued = NULL;
+    return is_postponed && replica->phase == CAKE__MACHINE_IDLE;
 }
 
 static void free_buffers(attempt_t *attempt)
 {
-    cake__buf_free(&attempt->items);
+    cake__free(attempt->results.alloc, attempt->queued);
     cake__buf_free(&attempt->results);
     cake__buf_free(&attempt->effects);
     cake__buf_free(&attempt->logged);
+    cake__buf_free(&attempt->earlier);
 }
 
 static void run_on_worker(void *attempt)
@@ -376,7 +332,7 @@ static void finish_on_worker(void *arg)
 }
 
 /* The executor limits the time of an item, so the busy machine does not count as stalled. */
-static void move_to_worker(const attempt_t *postponed, slot_t *slot)
+static void move_to_worker(const attempt_t *postponed, cake__group_slot_t *slot)
 {
     cake__group_replica_t *replica = postponed->job.replica;
     cake_groups_t *groups = replica->group->groups;
@@ -390,40 +346,41 @@ static void move_to_worker(const attempt_t *postponed, slot_t *slot)
                            .executor = postponed->executor,
                            .request = postponed->request,
                            .generation = postponed->generation,
-                           .items = slot->bytes,
+                           .is_new = true,
+                           .queued = cake__slot_start(slot),
                            .results.alloc = groups->alloc,
                            .effects.alloc = groups->alloc};
-    slot->bytes = (cake__buf_t){.alloc = groups->alloc};
     prepare_execution(attempt);
     attempt->executor->is_busy = true;
-    slot->stage = SLOT_RUNNING;
     replica->phase = CAKE__MACHINE_BUSY;
     replica->phase_ns = CAKE_NEVER;
     cake__replica_submit(&attempt->job, run_on_worker);
 }
 
-static void start_attempt(cake__group_replica_t *replica, slot_t *slot)
+static void start_attempt(cake__group_replica_t *replica, cake__group_slot_t *slot)
 {
+    cake__queued_request_t *queued = cake__slot_start(slot);
     const cake_alloc_t *alloc = replica->group->groups->alloc;
     cake__buf_t *scratch = &replica->group->groups->scratch; /* The effects reuse this buffer until the next tick. */
     attempt_t attempt = {.job.replica = replica,
                          .executor = cake__group_executor(replica->group),
-                         .request = slot->request,
+                         .request = queued->request,
+                         .queued = queued,
                          .is_refused = cake__replica_has_clock_dispute(replica),
                          .results.alloc = alloc,
                          .effects = *scratch};
     *scratch = (cake__buf_t){.alloc = alloc};
     cake__buf_clear(&attempt.effects);
-    cake__group_reply_t known = {.sequence = slot->request.sequence};
-    const bool is_new = cake__group_machine_admits(&replica->machine, &slot->request, &known);
+    cake__group_reply_t known = {.sequence = attempt.request.sequence};
+    attempt.is_new = cake__group_machine_admits(&replica->machine, &attempt.request, &known);
     attempt.generation = known.generation;
     prepare_execution(&attempt);
-    if (is_new && attempt.is_refused)
+    if (attempt.is_new && attempt.is_refused)
         refuse_items(&attempt);
-    else if (is_new)
+    else if (attempt.is_new)
         run_items(&attempt, false);
-    else if (known.sequence == slot->request.sequence)
-        cake__put_bytes(&attempt.results, known.results.data, known.results.len);
+    else
+        recall_results(&attempt, &known);
     if (conclude_attempt(&attempt))
         move_to_worker(&attempt, slot);
     const cake__buf_t unused = *scratch;
@@ -462,30 +419,21 @@ static void log_checkpoint(cake__group_replica_t *replica)
         cake__replica_rebuild_machine(replica, err);
 }
 
-static void abridge_if_due(cake_group_t *group, slot_t *slot)
+static bool may_start_attempt(cake__group_replica_t *replica)
 {
-    if (slot->stage != SLOT_ANSWERED || slot->abridged.data == NULL || !cake__group_is_due(group, slot->abridge_ns))
-        return;
-    cake__buf_free(&slot->bytes);
-    slot->bytes = slot->abridged;
-    slot->abridged = (cake__buf_t){.data = NULL};
+    return may_execute(replica) && !cake__state_checksum_doubts_leader(replica) &&
+           (cake__replica_may_use_clock(replica) || cake__replica_has_clock_dispute(replica)) &&
+           cake__state_checksum_verify(replica);
 }
 
+/* Each ready slot gets one attempt. An attempt touches the group, so a window continues in the next pass. */
 void cake__replica_execute(cake__group_replica_t *replica)
 {
-    const uint64_t confirmed = cake__raft_confirmed_round(&replica->raft);
     if (may_execute(replica) && cake__state_checksum_needs_checkpoint(replica) && cake__state_checksum_verify(replica))
         log_checkpoint(replica);
-    for (slot_t *slot = replica->speculation->slots; slot != NULL; slot = slot->next) {
-        if (slot->stage == SLOT_WAITING && slot->barrier.round <= confirmed &&
-            slot->barrier.index <= replica->raft.commit)
-            send_slot_reply(replica, slot);
-        else if (slot->stage == SLOT_QUEUED && may_execute(replica) && !cake__state_checksum_doubts_leader(replica) &&
-                 (cake__replica_may_use_clock(replica) || cake__replica_has_clock_dispute(replica)) &&
-                 cake__state_checksum_verify(replica))
-            start_attempt(replica, slot);
-        abridge_if_due(replica->group, slot);
-    }
+    cake__slots_send_replies(replica);
+    for (size_t count = cake__slots_count_ready(replica); count > 0 && may_start_attempt(replica); count--)
+        start_attempt(replica, cake__slots_next_ready(replica));
     if (replica->speculation->announce_ns != 0 &&
         cake__group_is_due(replica->group, replica->speculation->announce_ns)) {
         replica->speculation->announce_ns = 0;

@@ -148,35 +148,39 @@ static cake__group_replica_t *replica_of(const heap_test_t *test, int id)
     return test->heaps[id].executor.group->replica;
 }
 
+static void open_heap(heap_test_t *test, int id)
+{
+    heap_t *heap = &test->heaps[id];
+    test_node_t *node = &test->cluster.nodes[id];
+    const cake_machine_t machine = {sizeof machine,
+                                    .kind = KIND,
+                                    .arg = heap,
+                                    .create = create_heap,
+                                    .destroy = destroy_heap,
+                                    .apply = apply_to_heap,
+                                    .query = summarize_heap,
+                                    .save = save_heap,
+                                    .load = load_heap,
+                                    .freeze = freeze_heap,
+                                    .release = release_heap,
+                                    .is_nonblocking = true};
+    const cake_machine_t *machines[] = {&machine};
+    const cake_groups_options_t options = {sizeof options,
+                                           .registers = test->cluster.voting.nodes[id].registers,
+                                           .wal = disk_open(&node->wal),
+                                           .snapshots = disk_open(&node->snapshots),
+                                           .machines = machines,
+                                           .machine_count = 1};
+    assert_int_equal(cake_groups_open(test->cluster.voting.cluster.members[id].node, &options, &node->groups), 0);
+    *heap = (heap_t){.executor = {.execute = execute_verb, .on_committed = ignore_effects}, .groups = node->groups};
+    assert_int_equal(cake__groups_run(heap->groups, attach_heap, heap), 0);
+}
+
 static void open_test(heap_test_t *test)
 {
     voting_open(&test->cluster.voting, 3);
-    for (int id = 1; id <= 3; id++) {
-        heap_t *heap = &test->heaps[id];
-        test_node_t *node = &test->cluster.nodes[id];
-        const cake_machine_t machine = {sizeof machine,
-                                        .kind = KIND,
-                                        .arg = heap,
-                                        .create = create_heap,
-                                        .destroy = destroy_heap,
-                                        .apply = apply_to_heap,
-                                        .query = summarize_heap,
-                                        .save = save_heap,
-                                        .load = load_heap,
-                                        .freeze = freeze_heap,
-                                        .release = release_heap,
-                                        .is_nonblocking = true};
-        const cake_machine_t *machines[] = {&machine};
-        const cake_groups_options_t options = {sizeof options,
-                                               .registers = test->cluster.voting.nodes[id].registers,
-                                               .wal = disk_open(&node->wal),
-                                               .snapshots = disk_open(&node->snapshots),
-                                               .machines = machines,
-                                               .machine_count = 1};
-        assert_int_equal(cake_groups_open(test->cluster.voting.cluster.members[id].node, &options, &node->groups), 0);
-        *heap = (heap_t){.executor = {.execute = execute_verb, .on_committed = ignore_effects}, .groups = node->groups};
-        assert_int_equal(cake__groups_run(heap->groups, attach_heap, heap), 0);
-    }
+    for (int id = 1; id <= 3; id++)
+        open_heap(test, id);
     wait_ms(&test->cluster, 3000);
     assert_int_equal(cake_group_transfer(test->heaps[1].executor.group, 1), 0);
 }
@@ -291,6 +295,48 @@ static void a_follower_applies_slow_effects_on_a_worker(void **state)
     close_test(&test);
 }
 
+/* Node 3 returns with empty disks, and becomes a new member. */
+static void replace_third_replica(heap_test_t *test)
+{
+    assert_int_equal(cake__groups_run(test->heaps[3].groups, detach_heap, &test->heaps[3]), 0);
+    crash_node(&test->cluster, 3);
+    disk_lose(&test->cluster.nodes[3].wal);
+    disk_lose(&test->cluster.nodes[3].snapshots);
+    restart(&test->cluster.voting, 3);
+    open_heap(test, 3);
+    wait_ms(&test->cluster, 20000);
+    assert_int_equal(test->heaps[3].blocks, test->heaps[1].blocks);
+}
+
+static void a_new_member_gets_a_snapshot_instead_of_a_long_log(void **state)
+{
+    heap_test_t test = {0};
+    open_test(&test);
+    (void)run_verb(&test, 'a', 4);
+    replace_third_replica(&test);
+    assert_int_equal(stats_on(&test.cluster, 3).snapshots_received, 0);
+    replica_of(&test, 1)->is_snapshot_due = true; /* Without a measured snapshot, new data would count as garbage. */
+    (void)run_verb(&test, 'a', 30);
+    wait_ms(&test.cluster, 10000);
+    assert_int_equal(stats_on(&test.cluster, 1).snapshots_taken, 1);
+    replace_third_replica(&test);
+    assert_int_equal(stats_on(&test.cluster, 1).snapshots_taken, 2);
+    assert_int_equal(stats_on(&test.cluster, 3).snapshots_received, 1);
+    assert_in_range(stats_on(&test.cluster, 3).wal_bytes, 0, BLOCK_BYTES);
+    close_test(&test);
+}
+
+static void a_new_member_gets_the_log_if_snapshots_fail(void **state)
+{
+    heap_test_t test = {0};
+    open_test(&test);
+    (void)run_verb(&test, 'a', 30);
+    for (int id = 1; id <= 2; id++)
+        test.cluster.nodes[id].snapshots.refusing.err = CAKE_EIO;
+    replace_third_replica(&test);
+    close_test(&test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -300,6 +346,8 @@ int main(void)
         cmocka_unit_test(a_leader_hurries_its_save_and_then_delays_requests),
         cmocka_unit_test(a_follower_delays_its_applies),
         cmocka_unit_test(a_follower_applies_slow_effects_on_a_worker),
+        cmocka_unit_test(a_new_member_gets_a_snapshot_instead_of_a_long_log),
+        cmocka_unit_test(a_new_member_gets_the_log_if_snapshots_fail),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -2,6 +2,7 @@
  * never queues behind them. A save runs on a worker, where a callback that hangs delays no other group. The remaining
  * work runs on the snapshot lane, whose order ensures that a file is erased only after the jobs that send it. */
 #include "group/replica.h"
+#include "node/features.h"
 
 #define LOGS_BYTES      (64u << 20) /* By default, all replicas together collect this much log between snapshots. */
 #define THRESHOLD_MIN   (16u << 10)
@@ -15,6 +16,14 @@
 #define SAVES_MAX       (CAKE__GROUP_WORKERS / 4) /* Saves leave most workers to the state machines. */
 #define FULL_FACTOR     16u          /* While snapshots fail, the log may grow to this many times its normal length. */
 #define SAVING_BYTES    (256u << 20) /* The log may grow by this much more while a slow snapshot is being saved. */
+#define CHUNK_WINDOW    3u /* A stream carries more chunks in one round trip, so other records do not wait for these. */
+
+typedef struct cake__early_chunk {
+    struct cake__early_chunk *next;
+    cake__group_peer_t *peer;
+    size_t len;
+    uint8_t message[];
+} early_chunk_t;
 
 typedef struct {
     cake__group_job_t job;
@@ -305,6 +314,40 @@ void cake__group_snapshots_dispatch(cake_groups_t *groups)
 
 /* ---- Sending ----------------------------------------------------------------------------------------------------- */
 
+/* A long log would have to be read back from rows that all groups share. The new member would then write it to its own
+ * write-ahead log, and apply it on its event loop thread. A snapshot avoids both, and its save blocks no command. */
+static bool is_snapshot_cheaper(const cake__group_replica_t *replica)
+{
+    return replica->speculation != NULL && replica->speculation->snapshot_policy.is_known &&
+           releasable_bytes(replica) >= cake__max_u64(2 * cake__log_cache_recent_bytes(replica->group->groups),
+                                                      cake__snapshot_policy_next_snapshot(replica) / 2);
+}
+
+/* A learner waits for at most one snapshot after its configuration, and only while saves are possible. */
+cake__raft_set_t cake__replica_await_snapshot(cake__group_replica_t *replica)
+{
+    const cake__raft_t *raft = &replica->raft;
+    const unsigned last = raft->config.count - 1u;
+    const cake__raft_progress_t *progress = &raft->leading->progress[last];
+    if (progress->flow != CAKE__RAFT_PROBING || progress->next > raft->snapshot.index + 1 ||
+        cake__raft_config_is_voter(&raft->config, raft->config.members[last].id) ||
+        raft->snapshot.index >= raft->config_index || !is_snapshot_cheaper(replica) || replica->failure != 0 ||
+        replica->snapshot_ns != 0 || cake__repair_holds_snapshot(replica))
+        return 0;
+    replica->is_snapshot_due |= replica->applied >= raft->config_index;
+    return cake__raft_bit(last);
+}
+
+/* On a fast network, one chunk at a time leaves most of the disk to the log. An earlier version drops early chunks. */
+unsigned cake__replica_chunk_window(cake__raft_t *raft, cake__raft_id_t member)
+{
+    const cake__group_replica_t *replica = CAKE_CONTAINER_OF(raft, cake__group_replica_t, raft);
+    const cake_groups_t *groups = replica->group->groups;
+    const cake__group_peer_t *peer = cake__replica_peer(replica, member);
+    const bool is_far = peer != NULL && peer->clock.trip_ns >= groups->peers->limits.long_trip_ns;
+    return is_far && cake__node_understands(groups->node, peer->node_id, CAKE__FEATURE_PIPELINES) ? CHUNK_WINDOW : 1;
+}
+
 /* This function runs on the lane. */
 static void run_read(void *arg)
 {
@@ -369,6 +412,36 @@ static void submit_store(snapshot_job_t *job, const cake__raft_message_t *messag
     cake__replica_submit(&job->job, run_store);
 }
 
+void cake__replica_keep_early_chunk(cake__group_replica_t *replica, cake__group_peer_t *peer, cake_slice_t message)
+{
+    early_chunk_t **link = &replica->early_chunks;
+    unsigned count = 0;
+    for (; *link != NULL; link = &(*link)->next)
+        count++;
+    if (count == CHUNK_WINDOW || (*link = cake__malloc(peer->groups->alloc, sizeof **link + message.len)) == NULL)
+        return;
+    **link = (early_chunk_t){.peer = peer, .len = message.len};
+    memcpy((*link)->message, message.data, message.len);
+}
+
+void cake__replica_drop_early_chunks(cake__group_replica_t *replica)
+{
+    for (early_chunk_t *chunk; (chunk = replica->early_chunks) != NULL;) {
+        replica->early_chunks = chunk->next;
+        cake__free(replica->group->groups->alloc, chunk);
+    }
+}
+
+/* For the core, these messages have merely been delayed. */
+static void receive_early_chunks(cake__group_replica_t *replica)
+{
+    for (early_chunk_t *chunk; !replica->raft.is_storing_chunk && (chunk = replica->early_chunks) != NULL;) {
+        replica->early_chunks = chunk->next;
+        cake__replica_on_message(chunk->peer, replica->group->id, cake__slice(chunk->message, chunk->len));
+        cake__free(replica->group->groups->alloc, chunk);
+    }
+}
+
 static void finish_store(void *arg)
 {
     snapshot_job_t *job = arg;
@@ -381,8 +454,10 @@ static void finish_store(void *arg)
         replica->incoming = job->manifest.file;
     }
     const cake__raft_event_t event = {.kind = job->job.err == 0 ? CAKE__RAFT_CHUNK_STORED : CAKE__RAFT_CHUNK_FAILED};
-    if (replica->group->replica == replica)
-        (void)cake__replica_step(replica, event);
+    if (replica->group->replica != replica)
+        return;
+    (void)cake__replica_step(replica, event);
+    receive_early_chunks(replica);
 }
 
 bool cake__replica_store_chunk(cake__raft_t *raft, const cake__raft_message_t *message)

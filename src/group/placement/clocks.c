@@ -3,11 +3,12 @@
 #include "group/placement/fitness.h"
 #include "group/replica.h"
 
-#define CLOSE_MS    5000  /* A leader whose clock differs more from a majority hands over, if it has a successor. */
-#define PRECISE_MS  1000  /* A wider estimate replaces the previous one only if they contradict each other. */
-#define DISPUTE_MS  2000u /* A jump of all clocks looks like a dispute until the next heartbeats. */
-#define JUMP_MS     100
-#define WALL_MS_MAX (UINT64_C(1) << 60) /* Differences of times up to this one do not overflow. */
+#define CLOSE_MS       5000 /* A leader whose clock differs more from a majority hands over, if it has a successor. */
+#define TRIP_PERIOD_NS (1000 * CAKE_NS_PER_MS)
+#define PRECISE_MS     1000  /* A wider estimate replaces the previous one only if they contradict each other. */
+#define DISPUTE_MS     2000u /* A jump of all clocks looks like a dispute until the next heartbeats. */
+#define JUMP_MS        100
+#define WALL_MS_MAX    (UINT64_C(1) << 60) /* Differences of times up to this one do not overflow. */
 
 static int64_t epoch_of(uint64_t wall_ms, uint64_t monotonic_ns)
 {
@@ -75,6 +76,20 @@ void cake__clocks_stamp(const cake__group_peer_t *peer, cake__group_heartbeat_t 
     heartbeat->wall_ms = cake__wall_ms(peer->groups->env);
     heartbeat->sent_ns = cake__now_ns(peer->groups->env);
     heartbeat->echo_ns = peer->clock.echo_ns;
+    heartbeat->held_ns = heartbeat->sent_ns - cake__min_u64(peer->clock.arrived_ns, heartbeat->sent_ns) + 1;
+}
+
+/* Busy nodes and full streams only lengthen a round trip, so the shortest one describes the link. */
+static void note_trip(cake__peer_clock_t *clock, uint64_t trip_ns)
+{
+    if (clock->period_ns <= clock->arrived_ns) {
+        const bool is_recent = clock->period_ns != 0 && clock->arrived_ns - clock->period_ns < TRIP_PERIOD_NS;
+        clock->trip_ns = is_recent ? clock->period_trip_ns : trip_ns;
+        clock->period_trip_ns = trip_ns;
+        clock->period_ns = clock->arrived_ns + TRIP_PERIOD_NS;
+    }
+    clock->period_trip_ns = cake__min_u64(clock->period_trip_ns, trip_ns);
+    clock->trip_ns = cake__min_u64(clock->trip_ns, trip_ns);
 }
 
 void cake__clocks_on_heartbeat(cake__group_peer_t *peer, const cake__group_heartbeat_t *heartbeat)
@@ -82,6 +97,7 @@ void cake__clocks_on_heartbeat(cake__group_peer_t *peer, const cake__group_heart
     cake_groups_t *groups = peer->groups;
     cake__peer_clock_t *clock = &peer->clock;
     clock->echo_ns = heartbeat->sent_ns;
+    clock->arrived_ns = groups->now_ns;
     if (!heartbeat->has_clock) {
         set_verdict(peer, CAKE__CLOCK_UNTOLD);
         return;
@@ -90,6 +106,9 @@ void cake__clocks_on_heartbeat(cake__group_peer_t *peer, const cake__group_heart
     if (heartbeat->yours.run != groups->wal->position.run || heartbeat->echo_ns == 0 ||
         heartbeat->echo_ns > groups->now_ns)
         return;
+    const uint64_t echoed_ns = groups->now_ns - heartbeat->echo_ns;
+    if (heartbeat->held_ns != 0)
+        note_trip(clock, echoed_ns - cake__min_u64(heartbeat->held_ns - 1, echoed_ns));
     const int64_t earliest_ms = epoch_of(heartbeat->wall_ms, groups->now_ns);
     const int64_t latest_ms = epoch_of(heartbeat->wall_ms, heartbeat->echo_ns);
     if (clock->verdict >= CAKE__CLOCK_CLOSE && latest_ms - earliest_ms > PRECISE_MS &&

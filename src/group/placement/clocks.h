@@ -3,7 +3,7 @@
  * A heartbeat carries the sender's wall clock and monotonic clock, and echoes the receiver's monotonic clock.
  * As in NTP, the sender has read its wall clock between the echoed time and the arrival, so a delay only widens the
  * estimate. The estimate is relative to this node's monotonic clock. A jump of the local wall clock therefore shows
- * immediately, and a peer that is down remains a witness. */
+ * immediately, and a peer that is down remains a witness. The same echoes measure the round trip to the peer. */
 #ifndef CAKE_GROUP_PLACEMENT_CLOCKS_H
 #define CAKE_GROUP_PLACEMENT_CLOCKS_H
 
@@ -23,7 +23,11 @@ typedef struct cake__peer_clock {
     cake__clock_verdict_t verdict;
     int64_t earliest_epoch_ms; /* The epoch of the peer's clock lies between this member and the next one. */
     int64_t latest_epoch_ms;
-    uint64_t echo_ns; /* This was the peer's monotonic clock in its latest heartbeat. */
+    uint64_t echo_ns;    /* This was the peer's monotonic clock in its latest heartbeat. */
+    uint64_t arrived_ns; /* That heartbeat has arrived at this time. */
+    uint64_t trip_ns;    /* This is the shortest round trip of the current and the previous period, or 0 if unknown. */
+    uint64_t period_trip_ns; /* This is the shortest round trip of the current period. */
+    uint64_t period_ns;      /* The current period ends at this time. */
 } cake__peer_clock_t;
 
 typedef struct cake__group_clocks {

@@ -38,6 +38,7 @@ static uint64_t hash_leading(uint64_t hash, const cake__raft_t *raft)
     for (unsigned i = 0; i < raft->config.count; i++) {
         const cake__raft_progress_t *p = &leading->progress[i];
         hash = HASH(hash, p->match, p->next, p->commit, p->round, p->chunk, p->idle_ticks, p->flow, p->is_due);
+        hash = HASH(hash, p->next_chunk, p->is_chunk_prompt);
     }
     return HASH(hash, leading->first_index, leading->round, leading->transferee, leading->is_timeout_now_due);
 }

@@ -37,9 +37,15 @@ static bool store_chunk(cake__raft_t *raft, const cake__raft_message_t *message)
     return true;
 }
 
+static unsigned count_window_chunks(cake__raft_t *raft, cake__raft_id_t member)
+{
+    return 2;
+}
+
 static const cake_alloc_t alloc = {resize_block, NULL};
 static const cake__raft_host_t host = {.send = send_message,
                                        .store_chunk = store_chunk,
+                                       .chunk_window = count_window_chunks,
                                        .message_bytes = 3 * COMMAND_BYTES,
                                        .window_bytes = WINDOW_ENTRIES * COMMAND_BYTES};
 

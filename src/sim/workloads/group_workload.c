@@ -383,7 +383,7 @@ static void draw_group(chain_run_t *run, size_t index)
     group->options.min_replicas =
         1 + (uint32_t)draw_below(run, cake__min_u64(group->options.replicas, trial->options.nodes));
     if (index == 0 && draw_below(run, run->padding_max > BLOCK_WORDS ? 2 : 12) == 0)
-        group->snapshot_blocks = 250 + draw_below(run, 300);
+        group->snapshot_blocks = 250 + draw_below(run, 600);
     group->observed = cake__observed_group(trial, group->name);
     group->observed->replicas = group->options.replicas;
     cake__note(trial, "group %s has the kind %s, %u replicas and %" PRIu64 " blocks per snapshot", group->name,

@@ -5,10 +5,13 @@
 #include "sim/workloads/groups.h"
 
 #include "group/log/wal.h"
+#include "group/peers.h"
 #include "sim/workloads/registers.h"
 #include "sim/signals.h"
 
 #include <datacake/redis.h>
+
+#define EAGER_TRIP_NS 30000u /* Every simulated link has a longer round trip. */
 
 typedef struct tracked_object {
     cake__list_t link;
@@ -294,6 +297,7 @@ void cake__trial_groups_plan(cake__trial_t *trial)
     all->options.timeout_ms = 4000 + draw_below(trial, 6000);
     all->options.replace_after_ms = 500 + draw_below(trial, 8000);
     all->options.snapshot_after_bytes = UINT64_C(128) << draw_below(trial, 8);
+    all->has_eager_windows = all->options.timeout_ms % 2 == 0;
     all->drain_ms = trial->plan.kinds != 0 && draw_below(trial, 3) == 0 ? 3000 : 0;
     if (cake__has_operator_workload(trial))
         cake__operator_plan(trial);
@@ -331,6 +335,8 @@ int cake__trial_groups_open(cake__trial_node_t *node)
         cake_storage_close(options.snapshots);
         return err;
     }
+    if (all->has_eager_windows)
+        host->groups->peers->limits.long_trip_ns = EAGER_TRIP_NS;
     check_storage_id(node);
     return 0;
 }

@@ -55,6 +55,7 @@ struct cake__trial_groups {
     uint32_t tail_loss_ms; /* This member and the next one are the mean times until those faults, or 0. */
     uint32_t register_loss_ms;
     bool has_lost_registers;
+    bool has_eager_windows; /* Even a fast link gets several requests and chunks at a time. */
     bool is_restoring;     /* An operator restores a group in a healthy cluster, so no earlier fault excuses a split. */
     cake__list_t observed; /* This list holds a cake__observed_group_t for each group. */
     uint64_t activity;     /* This is the latest sum of the messages and WAL writes of all nodes. */
