@@ -1,4 +1,5 @@
 /* speculation.c runs the requests for an executor on the leader. See executor.h and slots.h. */
+#include "group/executor/references.h"
 #include "group/executor/slots.h"
 #include "node/features.h"
 
@@ -19,6 +20,7 @@ typedef struct attempt {
     cake__buf_t effects;
     cake__buf_t logged; /* The log gets these bytes instead of the first `abridged` bytes of the results. */
     size_t abridged;
+    cake__buf_t references;
     cake__buf_t earlier; /* The entry starts with these results of the window's unlogged calls. */
     uint64_t earlier_count;
     uint64_t kept_count; /* The session keeps the results of this many calls before those. */
@@ -38,26 +40,30 @@ void cake__replica_queue_execution(cake__group_replica_t *replica, const cake__g
 
 /* ---- Attempts ---------------------------------------------------------------------------------------------------- */
 
+cake__execution_t cake__replica_describe_execution(const cake__group_replica_t *replica, uint16_t node_id)
+{
+    const bool is_first_history =
+        !replica->speculation->has_predecessor && cake__replica_history(replica) == replica->group->id;
+    return (cake__execution_t){.history = is_first_history ? 0 : cake__replica_history(replica),
+                               .state = replica->machine.state,
+                               .number = replica->machine.command_count,
+                               .node_id = node_id,
+                               .term = replica->raft.hard.term,
+                               .batch_bytes = replica->group->groups->peers->limits.batch_bytes,
+                               .is_first = true,
+                               .is_split = replica->group->is_split};
+}
+
 static void prepare_execution(attempt_t *attempt)
 {
     const cake__group_replica_t *replica = attempt->job.replica;
-    const uint64_t room_bytes = cake__replica_room(replica, attempt->full_disk);
-    const bool is_first_history =
-        !replica->speculation->has_predecessor && cake__replica_history(replica) == replica->group->id;
-    attempt->logged.alloc = attempt->earlier.alloc = replica->group->groups->alloc;
+    attempt->logged.alloc = attempt->references.alloc = attempt->earlier.alloc = replica->group->groups->alloc;
     attempt->may_repeat =
         attempt->request.is_windowed ||
         cake__node_understands(replica->group->groups->node, attempt->request.node_id, CAKE__FEATURE_BOUNDS);
-    attempt->execution = (cake__execution_t){.history = is_first_history ? 0 : cake__replica_history(replica),
-                                             .state = replica->machine.state,
-                                             .number = replica->machine.command_count,
-                                             .node_id = attempt->request.node_id,
-                                             .term = attempt->request.term,
-                                             .batch_bytes = replica->group->groups->peers->limits.batch_bytes,
-                                             .is_first = true,
-                                             .is_split = replica->group->is_split,
-                                             .full_disk = attempt->full_disk[0] != '\0' ? attempt->full_disk : NULL,
-                                             .room_bytes = room_bytes};
+    attempt->execution = cake__replica_describe_execution(replica, attempt->request.node_id);
+    attempt->execution.room_bytes = cake__replica_room(replica, attempt->full_disk);
+    attempt->execution.full_disk = attempt->full_disk[0] != '\0' ? attempt->full_disk : NULL;
 }
 
 /* Shortens the logged version of the latest result, whose header is at `start`, to `len` bytes. */
@@ -95,6 +101,7 @@ static void run_items(attempt_t *attempt, bool is_on_worker)
     execution.is_on_worker = is_on_worker;
     execution.result = results;
     execution.effects = &attempt->effects;
+    execution.references = &attempt->references;
     size_t logged_len;
     execution.logged_len = &logged_len;
     do {
@@ -116,6 +123,7 @@ static void run_items(attempt_t *attempt, bool is_on_worker)
             abridge_result(attempt, start, attempt->effects.len == effects_len ? 0 : logged_len);
         }
         execution.is_first = false;
+        execution.position++;
         attempt->item_count++;
     } while (!is_on_worker && results->err == 0 && results->len + attempt->effects.len < execution.batch_bytes);
 }
@@ -158,11 +166,11 @@ static void collect_earlier_results(attempt_t *attempt, const cake__group_slot_t
 
 /* Appends effects that the state already includes. After an error, the state has to be rebuilt. */
 static int log_effects(cake__group_replica_t *replica, cake__group_request_t header, cake_slice_t results,
-                       cake_slice_t effects)
+                       cake_slice_t logged_results, cake_slice_t effects)
 {
     cake_groups_t *groups = replica->group->groups;
-    const cake__group_outcome_t outcome = {replica->machine.command_count + 1, results, effects};
-    const size_t capacity = ENTRY_HEADER_BYTES + results.len + effects.len;
+    cake__group_outcome_t outcome = {replica->machine.command_count + 1, results, effects};
+    const size_t capacity = ENTRY_HEADER_BYTES + logged_results.len + effects.len;
     cake__buf_t entry = {.data = cake__malloc(groups->alloc, capacity), .capacity = capacity, .alloc = groups->alloc};
     int err = entry.data == NULL ? CAKE_ENOMEM : cake__group_machine_record(&replica->machine, &header, &outcome);
     if (err != 0) {
@@ -170,6 +178,7 @@ static int log_effects(cake__group_replica_t *replica, cake__group_request_t hea
         return err;
     }
     header.items = cake__slice(NULL, 0);
+    outcome.results = logged_results;
     cake__group_machine_sign(&replica->machine, &header);
     cake__group_entry_encode(groups, &header, &entry);
     cake__group_outcome_encode(&outcome, &entry);
@@ -189,7 +198,14 @@ static int log_effects(cake__group_replica_t *replica, cake__group_request_t hea
 static int log_own_effects(cake__group_replica_t *replica, cake_slice_t effects)
 {
     const cake__group_request_t header = {CAKE__GROUP_EXECUTE, .generation = 1, .term = replica->raft.hard.term};
-    return log_effects(replica, header, cake__slice(NULL, 0), effects);
+    return log_effects(replica, header, cake__slice(NULL, 0), cake__slice(NULL, 0), effects);
+}
+
+static cake_slice_t join_results(const attempt_t *attempt, cake_slice_t results, cake__buf_t *out)
+{
+    cake__put_bytes(out, attempt->earlier.data, attempt->earlier.len);
+    cake__put_bytes(out, results.data, results.len);
+    return cake__buf_slice(out);
 }
 
 static int log_attempt(attempt_t *attempt)
@@ -204,12 +220,20 @@ static int log_attempt(attempt_t *attempt)
     header.is_windowed = false;
     header.sequence -= attempt->earlier_count;
     header.previous_sequence = attempt->kept_count << CAKE__KEPT_RESULTS_SHIFT;
-    const cake_slice_t results = results_for_log(attempt);
-    if (attempt->earlier_count == 0)
-        return log_effects(replica, header, results, effects);
-    cake__put_bytes(&attempt->earlier, results.data, results.len);
-    return attempt->earlier.err != 0 ? attempt->earlier.err
-                                     : log_effects(replica, header, cake__buf_slice(&attempt->earlier), effects);
+    cake__buf_t shortened = {.alloc = attempt->references.alloc}, joined = shortened, joined_logged = shortened;
+    cake_slice_t results = results_for_log(attempt);
+    cake_slice_t logged = cake__references_insert(results, &attempt->references, &shortened);
+    if (attempt->earlier_count > 0) {
+        results = join_results(attempt, results, &joined);
+        logged = shortened.len == 0 ? results : join_results(attempt, logged, &joined_logged);
+    }
+    const int err = attempt->earlier.err != 0 || joined.err != 0 || joined_logged.err != 0
+                        ? CAKE_ENOMEM
+                        : log_effects(replica, header, results, logged, effects);
+    cake__buf_free(&shortened);
+    cake__buf_free(&joined);
+    cake__buf_free(&joined_logged);
+    return err;
 }
 
 static uint64_t count_results(const attempt_t *attempt)
@@ -311,6 +335,7 @@ static void free_buffers(attempt_t *attempt)
     cake__buf_free(&attempt->results);
     cake__buf_free(&attempt->effects);
     cake__buf_free(&attempt->logged);
+    cake__buf_free(&attempt->references);
     cake__buf_free(&attempt->earlier);
 }
 
