@@ -10,6 +10,7 @@
 #define TURN_BYTES  (256u << 10) /* A turn applies about this many bytes of effects on the event loop thread. */
 #define SAVE_WEIGHT 8u           /* Applying effects takes up to this many times longer during a save. */
 #define JOB_ENTRIES 256u
+#define SUCCESSORS  64u /* The search for a node's next request examines this many entries. */
 #define RELOAD_MS   1000u
 
 typedef struct {
@@ -20,6 +21,7 @@ typedef struct {
     cake__buf_t replies;            /* Each element is a 32-bit length and a reply. */
     cake__group_request_t executed; /* A replay has only this request. Its outcome is in `requests`. */
     cake__group_outcome_t outcome;
+    bool omits_results;
 } machine_job_t;
 
 /* ---- Workers ----------------------------------------------------------------------------------------------------- */
@@ -245,14 +247,46 @@ static void announce_outcome(cake__group_replica_t *replica, const cake__group_r
                                                              request->generation, outcome->results, 0});
 }
 
+/* Returns whether a later committed entry replaces all results in the session of this entry's node. */
+static bool is_superseded(const cake__group_replica_t *replica, uint64_t index, uint16_t node_id)
+{
+    cake__group_request_t later;
+    uint64_t time_ms;
+    for (const uint64_t last = cake__min_u64(replica->raft.commit, index + SUCCESSORS); index < last;) {
+        if (cake__group_entry_decode(cake__raft_log_at(&replica->raft.log, ++index), &later, &time_ms) &&
+            later.node_id == node_id && later.previous_sequence >> CAKE__KEPT_RESULTS_SHIFT == 0)
+            return true;
+    }
+    return false;
+}
+
+static bool has_references(const cake__group_request_t *request)
+{
+    cake__group_outcome_t outcome;
+    return request->kind == CAKE__GROUP_EXECUTE && cake__group_outcome_decode(request->items, &outcome) &&
+           cake__results_have_references(outcome.results);
+}
+
+/* The size of the log does not limit the values that its references copy. A replica that catches up therefore skips the
+ * results that no client awaits anymore. */
+static bool may_omit_results(const cake__group_replica_t *replica, uint64_t index, const cake__group_request_t *request)
+{
+    return index < replica->raft.commit && has_references(request) && is_superseded(replica, index, request->node_id);
+}
+
 /* The node that has executed a request has its effects already. */
 static int pass_outcome(cake__group_replica_t *replica, const cake__group_request_t *request, uint64_t index)
 {
     cake__group_outcome_t outcome;
     if (replica->speculation == NULL || !cake__group_outcome_decode(request->items, &outcome))
         return CAKE_EPARSE;
-    const int err =
-        index <= replica->speculation->index ? 0 : cake__group_machine_replay(&replica->machine, request, &outcome);
+    int err = 0;
+    if (index > replica->speculation->index) {
+        cake__group_outcome_t needed = outcome;
+        if (may_omit_results(replica, index, request))
+            needed.results.len = 0;
+        err = cake__group_machine_replay(&replica->machine, request, &needed);
+    }
     if (err == 0)
         announce_outcome(replica, request, &outcome);
     return err;
@@ -305,10 +339,14 @@ static void run_requests(void *arg)
 static void run_replay(void *arg)
 {
     machine_job_t *job = arg;
-    job->job.err = job->requests.err != 0 ? job->requests.err
-                   : cake__group_outcome_decode(cake__buf_slice(&job->requests), &job->outcome)
-                       ? cake__group_machine_replay(&job->job.replica->machine, &job->executed, &job->outcome)
-                       : CAKE_EPARSE;
+    if (job->requests.err != 0 || !cake__group_outcome_decode(cake__buf_slice(&job->requests), &job->outcome)) {
+        job->job.err = job->requests.err != 0 ? job->requests.err : CAKE_EPARSE;
+        return;
+    }
+    cake__group_outcome_t needed = job->outcome;
+    if (job->omits_results)
+        needed.results.len = 0;
+    job->job.err = cake__group_machine_replay(&job->job.replica->machine, &job->executed, &needed);
 }
 
 static void finish_replay(void *arg)
@@ -353,12 +391,22 @@ static bool offload_outcome(cake__group_replica_t *replica)
     if (job != NULL) {
         cake__put_bytes(&job->requests, request.items.data, request.items.len);
         cake__groups_note_copy(replica->group->groups, request.items.len);
+        job->omits_results = may_omit_results(replica, index, &request);
         job->executed = request;
         job->executed.items = cake__buf_slice(&job->requests);
         job->job.finish = finish_replay;
         submit_job(job, run_replay);
     }
     return true;
+}
+
+static bool copies_values(const cake__group_replica_t *replica, uint64_t index)
+{
+    cake__group_request_t request;
+    uint64_t time_ms;
+    return index > replica->speculation->index &&
+           cake__group_entry_decode(cake__raft_log_at(&replica->raft.log, index), &request, &time_ms) &&
+           has_references(&request) && !is_superseded(replica, index, request.node_id);
 }
 
 /* Returns the index up to which the machine may apply the log now. A leader's state has its own effects already. */
@@ -379,8 +427,13 @@ static uint64_t choose_entries(cake__group_replica_t *replica)
     const size_t count =
         cake__raft_log_fit(&raft->log, replica->applied, most, (TURN_BYTES - groups->turn_bytes) / weight);
     uint64_t until = replica->applied + (count > 0);
-    for (cake__group_request_t request; until < replica->applied + count && !is_slow(replica, until + 1, &request);)
-        until++;
+    for (cake__group_request_t request; until < replica->applied + count && !is_slow(replica, until + 1, &request);
+         until++) {
+        if (copies_values(replica, until)) {
+            groups->turn_bytes += TURN_BYTES;
+            break;
+        }
+    }
     groups->turn_bytes += weight * cake__raft_log_bytes(&raft->log, replica->applied, until);
     return until;
 }

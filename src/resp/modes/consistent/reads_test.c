@@ -124,6 +124,29 @@ static void the_next_leader_replies_with_a_value_that_the_log_has_left_out(void 
     }
 }
 
+/* Node 3 applies the request of node 2 only after a later request of node 1 has committed. */
+static void a_replica_that_catches_up_keeps_the_latest_result_of_each_node(void **state)
+{
+    site_t site = {0};
+    open_with_page(&site);
+    cake__group_replica_t *late = redis_group_on(&site, 3)->replica;
+    pipeline_t pipeline = {server_on(&site, 2), {.protocol = 2, .body = S("GETDEL page\r\n")}};
+    cake_post_t post = {.fn = submit_pipeline, .arg = &pipeline};
+    late->phase = CAKE__MACHINE_BUSY;
+    late->phase_ns = CAKE_NEVER;
+    cake__world_cut(site.test.voting.cluster.world, 1, 2, true);
+    pipeline.server->store->env->ops->post(pipeline.server->store->env, &post);
+    wait_ms(&site.test, 20);
+    assert_reply(&site, 1, "EXISTS page\r\nINCR visits\r\n", ":1\r\n");
+    wait_ms(&site.test, 20);
+    late->phase = CAKE__MACHINE_IDLE;
+    cluster_cut_off(&site.test.voting.cluster, 1, true);
+    while (!pipeline.is_done)
+        wait_ms(&site.test, 1);
+    assert_string_equal(pipeline.reply, PAGE_REPLY);
+    test_close(&site.test);
+}
+
 static void a_value_that_the_request_has_changed_is_logged(void **state)
 {
     static const char *const commands[] = {"SETRANGE page 0 new\r\nGETDEL page\r\n",
@@ -174,6 +197,7 @@ int main(void)
         cmocka_unit_test(the_logged_result_ends_after_the_last_write),
         cmocka_unit_test(a_pipeline_ends_between_large_reads_and_a_write),
         cmocka_unit_test(the_next_leader_replies_with_a_value_that_the_log_has_left_out),
+        cmocka_unit_test(a_replica_that_catches_up_keeps_the_latest_result_of_each_node),
         cmocka_unit_test(a_value_that_the_request_has_changed_is_logged),
         cmocka_unit_test(an_error_in_place_of_a_value_is_logged_as_it_is),
         cmocka_unit_test(a_replica_that_lacks_a_value_stores_an_uncertain_result),
