@@ -47,6 +47,7 @@ typedef struct cake__sharded_run {
     unsigned cell_db; /* This database has the cell keys. Unless it is 0, clients also clear it with FLUSHDB. */
     uint32_t token;   /* This request creates the token, unless the number is 0. */
     bool uses_api;
+    bool mixes_pipelines;
     uint32_t known_lengths[CAKE__LOGS]; /* The latest read through the API has found these lengths and versions. */
     uint64_t known_versions[CAKE__LOGS];
     uint32_t move_one_in; /* Of this many steps, one orders a move. The value 0 leaves all moves to the planner. */
@@ -70,6 +71,8 @@ void cake__sharded_check(cake__consistent_run_t *run);
 
 /* sharded_clients.c */
 cake__demand_t cake__draw_spread(cake__consistent_run_t *run);
+/* Sends a pipeline of commands, scripts and transactions on one slot or several, none of which blocks. */
+void cake__send_mixed_pipeline(cake__consistent_run_t *run, cake__trial_node_t *node);
 void cake__add_spread_commands(cake__pipeline_t *pipeline, cake__demand_t *demand);
 /* Checks a reply that is not an error. The function may change the outcome, and may continue a scan. */
 void cake__check_spread_reply(cake__consistent_run_t *run, cake__demand_t *demand, cake_slice_t bytes);

@@ -6,6 +6,7 @@
 
 #define KEYS_BYTES          960u
 #define LASTING_VALUE_BYTES 120u
+#define MIXED_REQUESTS_MAX  12u
 #define INCREMENT_LUA       "return\tredis.call('INCRBY',KEYS[1],ARGV[1])"
 
 static uint32_t draw_below(const cake__consistent_run_t *run, uint64_t bound)
@@ -151,6 +152,44 @@ void cake__add_spread_commands(cake__pipeline_t *pipeline, cake__demand_t *deman
     else
         cake__pipeline_command(pipeline, "SCAN %llu MATCH lasting* COUNT %u", (unsigned long long)demand->cursor,
                                20 + draw_below(run, 200));
+}
+
+/* ---- Mixed pipelines --------------------------------------------------------------------------------------------- */
+
+/* SELECT would end the item, so the requests use only the logs of database 0. Log 0 is always among them. */
+static unsigned draw_log(const cake__consistent_run_t *run)
+{
+    const unsigned log = draw_below(run, CAKE__LOGS);
+    return 1u << (run->log_dbs[log] == 0 ? log : 0);
+}
+
+/* An append to log 0 also publishes a message, so a single command never appends there. */
+static cake__demand_t draw_mixed(cake__consistent_run_t *run)
+{
+    const unsigned choice = draw_below(run, 10), log = draw_log(run);
+    const unsigned appends = draw_below(run, 3) == 0 ? 0 : log;
+    if (choice < 3)
+        return cake__draw_spread(run);
+    if (choice == 3)
+        return (cake__demand_t){.kind = CAKE__DEMAND_PUBLISH};
+    if (choice == 4)
+        return (cake__demand_t){.kind = CAKE__DEMAND_SCRIPT, .reads = log, .appends = appends};
+    if (choice < 8)
+        return (cake__demand_t){.kind = CAKE__DEMAND_MULTI, .reads = draw_log(run), .appends = appends};
+    return (cake__demand_t){.kind = CAKE__DEMAND_COMMAND, .reads = appends > 1 ? 0 : log, .appends = appends & ~1u};
+}
+
+void cake__send_mixed_pipeline(cake__consistent_run_t *run, cake__trial_node_t *node)
+{
+    cake__pipeline_t *pipeline = cake__pipeline_new(run, node);
+    for (uint32_t count = 2 + draw_below(run, MIXED_REQUESTS_MAX - 1); count > 0; count--) {
+        const uint32_t number = cake__pipeline_add(pipeline, draw_mixed(run));
+        if (draw_below(run, 4) != 0)
+            continue;
+        cake__pipeline_command(pipeline, "PING");
+        run->demands[number]->replies_after++;
+    }
+    cake__pipeline_send(pipeline, CAKE__PATIENCE_MS);
 }
 
 /* ---- Scans ------------------------------------------------------------------------------------------------------- */

@@ -43,6 +43,7 @@ void cake__sharded_begin(cake__consistent_run_t *run)
     sharded->verbs = draw_below(run, 1u << CAKE__SPREAD_VERBS);
     sharded->verbs |= draw_below(run, 1u << CAKE__SPREAD_VERBS) | 1u << CAKE__ADD_LASTING;
     sharded->uses_api = draw_below(run, 2) == 0;
+    sharded->mixes_pipelines = draw_below(run, 3) != 0;
     sharded->wants_option = true;
     if (!cake__has_operator_workload(run->trial) && cake__may_requests_fail(run) &&
         (run->trial->options.faults & CAKE_SIM_STOP) != 0 && draw_below(run, 2) == 0) {
@@ -116,6 +117,8 @@ void cake__sharded_step(cake__consistent_run_t *run, cake__trial_node_t *node)
     cake__check_owners(run);
     if (run->sharded->uses_api && run->bursts_left > 0 && cake__may_send_more(run) && draw_below(run, 3) == 0)
         cake__send_api_request(run, node);
+    if (run->sharded->mixes_pipelines && run->bursts_left > 0 && cake__may_send_more(run) && draw_below(run, 5) == 0)
+        cake__send_mixed_pipeline(run, node);
     if (run->sharded->move_one_in != 0 && draw_below(run, run->sharded->move_one_in) == 0)
         cake__order_random_move(run, node);
     continue_rolling_restart(run, node);

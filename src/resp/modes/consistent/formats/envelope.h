@@ -17,7 +17,8 @@
 /* Each comment names the members of the envelope that the verb uses, and after the arrow those of the verdict. */
 typedef enum cake__shard_verb {
     /* These verbs run the item (guard.c). Commands on whole databases also need dbs and sets. */
-    CAKE__VERB_RUN,      /* version: A listing waits for the locks up to this version, or for all if it is 0. */
+    /* version: A listing waits for the locks up to this version, or for all if it is 0. known_version -> is_unchanged */
+    CAKE__VERB_RUN,
     CAKE__VERB_VALIDATE, /* version: The item is refused if one of its keys has changed since. */
     CAKE__VERB_PREPARE,  /* id, peer (the decider), fence, patience_ms */
     CAKE__VERB_DECIDE,   /* id, fence, data (the other shards, as u16) */
@@ -29,9 +30,9 @@ typedef enum cake__shard_verb {
     CAKE__VERB_FORGET,
 
     /* These verbs move buckets (move_source.c, move_target.c). They use id, db, dbs and sets. */
-    CAKE__VERB_OPEN,  /* least_bytes: The target starts to stage keys. */
-    CAKE__VERB_PULL,  /* offset -> data (blocks), is_last_piece */
-    CAKE__VERB_STAGE, /* data, version */
+    CAKE__VERB_OPEN,  /* least_bytes: The target starts to stage keys. -> checks_offsets */
+    CAKE__VERB_PULL,  /* offset -> data (blocks), offset, is_last_piece */
+    CAKE__VERB_STAGE, /* data, offset, version */
     CAKE__VERB_SEAL,  /* offset, peer (the target), fence, patience_ms -> data, epoch */
     CAKE__VERB_TAKE,  /* data, version, fence, peer (the source), epoch, source_number */
 
@@ -62,7 +63,14 @@ typedef enum cake__envelope_flag {
     CAKE__ERROR_VETOES = 1 << 2, /* An error of the first command within MULTI aborts the transaction. */
     CAKE__KEEPS_LOSSES = 1 << 3, /* RECONCILE opens no lost buckets. Version 0.4.0 ignores this flag. */
     CAKE__ONLY_ADDS = 1 << 4,    /* PUT_CATALOG adds the missing records, and changes no others. */
+
+    /* A leader without CAKE__FEATURE_PIPELINES ignores the remaining flags. */
+    CAKE__SHORT_REPLY = 1 << 5, /* The item is refused as full if its reply exceeds CAKE__SHORT_REPLY_MAX. */
+    CAKE__BUNDLE = 1 << 6,      /* The transaction is refused as full if it needs a worker or a command is rejected. */
+    CAKE__PULLS_AHEAD = 1 << 7, /* PULL continues after the previous piece, which the target has not staged yet. */
 } cake__envelope_flag_t;
+
+#define CAKE__SHORT_REPLY_MAX (256u << 10)
 
 /* The halves of RENAME, MOVE and COPY have one of these values as their event_alias. It replaces the keyspace events of
  * DEL and RESTORE. */
@@ -84,7 +92,10 @@ typedef struct cake__envelope {
         uint64_t known_hash;   /* The sender has a reply to GET_PLAN with this hash. */
         uint64_t unsettled_ms; /* SETTLE ends the unsettled state that began at this Unix time. */
     };
-    uint64_t fence;
+    union {
+        uint64_t fence;
+        uint64_t known_version; /* The shard had reported this version before the read began, unless it is 0. */
+    };
     uint64_t version;
     union {
         uint64_t operand;     /* Only the encoding uses this name. */
@@ -115,7 +126,7 @@ typedef enum cake__shard_refusal {
     CAKE__REFUSED_CHANGED, /* A key has changed, or the move has been interrupted. */
     CAKE__REFUSED_FENCED,  /* The fence has changed, so the transaction may already have been aborted. */
     CAKE__REFUSED_VETOED,  /* The result has the reply that aborts the transaction. */
-    CAKE__REFUSED_FULL,    /* The shard has no room for the keys. */
+    CAKE__REFUSED_FULL,    /* The shard has no room for the keys, or the item exceeds the limit of a flag. */
     CAKE__REFUSED_FAILED,  /* The leader is out of memory, or its group is split. */
 } cake__shard_refusal_t;
 
@@ -127,7 +138,8 @@ typedef struct cake__shard_verdict {
         bool has_committed;
         bool is_last_piece;      /* The piece reaches the end of the copy. */
         bool has_opened_buckets; /* The shard now serves lost buckets without their keys. */
-        bool is_unchanged;       /* The sender already has the data. */
+        bool is_unchanged;       /* The sender already has the data, or no key has changed since known_version. */
+        bool checks_offsets;     /* The target stages a piece only directly after the previous one. */
         bool is_stored;
     };
     uint32_t sharded_dbs; /* The shard treats these databases as sharded. */
@@ -139,6 +151,7 @@ typedef struct cake__shard_verdict {
         uint64_t epoch;      /* The sealed buckets will get this epoch. */
         uint64_t table_seed; /* After a listing, this is the seed of the key table. */
         uint64_t key_hash;   /* A key with this hash is locked. */
+        uint64_t offset;     /* The piece starts at this offset of the stream. Version 0.4.0 always reports 0. */
     };
     cake_slice_t data;
     cake_slice_t result;

@@ -85,6 +85,14 @@ static bool has_changed(const cake__runner_t *runner, cake_slice_t key, uint64_t
            cake__dataset_has_changed(dataset, runner->direct.db, key, version, false);
 }
 
+/* The key may have been locked in the known version, which a validation need not consider. */
+static bool is_as_known(const cake__runner_t *runner, cake_slice_t key)
+{
+    const uint64_t version = runner->shard_state.invocation.envelope.known_version;
+    return runner->shard_state.commit_versions[cake__commit_version_index(key)] <= version &&
+           !has_changed(runner, key, version);
+}
+
 /* A command looks up its key several times, and a script often uses one key repeatedly. */
 static void record_lock(cake__runner_t *runner, cake_slice_t key)
 {
@@ -162,6 +170,7 @@ static bool check_key(cake__runner_t *runner, cake_slice_t key)
         return cake__refuse(runner, CAKE__REFUSED_CHANGED);
     if (invocation->envelope.verb == CAKE__VERB_PREPARE)
         record_lock(runner, key);
+    invocation->is_unchanged = invocation->is_unchanged && is_as_known(runner, key);
     return runner->context.txn.err == 0;
 }
 
@@ -252,6 +261,7 @@ bool cake__guard_admit_listing(cake__runner_t *runner, unsigned db)
         return cake__refuse(runner, CAKE__REFUSED_CHANGED);
     if (has_earlier_writes(shard_state, envelope->version))
         return cake__refuse(runner, CAKE__REFUSED_LOCKED);
+    shard_state->invocation.is_unchanged = false;
     shard_state->invocation.verdict.table_seed = runner->direct.dataset->dbs[db]->objects.seed;
     runner->direct.has_shared_cursors = names_buckets; /* The database may have just stopped being sharded. */
     return true;
@@ -336,6 +346,7 @@ bool cake__guard_admit_command(cake__resp_call_t *call)
         return cake__guard_admit_listing(runner, db);
     if (nesting == CAKE__IN_SCRIPT)
         return true;
+    invocation->unadmitted -= nesting == CAKE__IN_TRANSACTION;
     const bool has_undeclared_keys = cake__runs_scripts(command) || (command->flags & CMD_ANY_KEY) != 0;
     invocation->slot = !has_undeclared_keys                   ? CAKE__MANY_SLOTS
                        : is_sharded(&runner->shard_state, db) ? cake__command_slot(command, call->argv, call->argc)
@@ -357,6 +368,8 @@ bool cake__guard_admit_item(cake__runner_t *runner)
     const cake__envelope_t *envelope = &shard_state->invocation.envelope;
     if (!shard_state->is_valid)
         return cake__refuse(runner, CAKE__REFUSED_FAILED);
+    if ((envelope->flags & CAKE__BUNDLE) != 0 && runner->is_on_worker)
+        return cake__refuse(runner, CAKE__REFUSED_FULL);
     for (unsigned db = 0; envelope->dbs >> db != 0; db++) {
         const cake__bucket_set_t *buckets = cake__envelope_set(envelope, db);
         if (buckets != NULL && !cake__shard_state_owns_all(shard_state, db, buckets))
@@ -387,6 +400,8 @@ void cake__guard_begin_unit(cake__runner_t *runner)
         return;
     invocation->is_open = true;
     invocation->has_crossed = runner->direct.has_shared_cursors = false;
+    invocation->is_unchanged = invocation->envelope.verb == CAKE__VERB_RUN && invocation->envelope.known_version != 0 &&
+                               invocation->envelope.known_version <= runner->direct.dataset->version;
     invocation->slot = CAKE__MANY_SLOTS;
     invocation->checked_key.len = 0;
     cake__buf_reuse(&invocation->keys);
@@ -405,12 +420,25 @@ bool cake__guard_is_veto(const cake__runner_t *runner, cake_slice_t reply)
     return (flags & CAKE__ZERO_VETOES) != 0 && reply.len > 1 && bytes[0] == ':' && bytes[1] == '0';
 }
 
+/* A command that is rejected within a transaction has another error than on its own, and its other shards commit. */
+static bool exceeds_limits(const cake__runner_t *runner)
+{
+    const cake__invocation_t *invocation = &runner->shard_state.invocation;
+    return ((invocation->envelope.flags & CAKE__SHORT_REPLY) != 0 && runner->session.out.len > CAKE__SHORT_REPLY_MAX) ||
+           ((invocation->envelope.flags & CAKE__BUNDLE) != 0 && invocation->unadmitted != 0);
+}
+
 int cake__guard_end_unit(cake__runner_t *runner, bool is_vetoed)
 {
     cake__invocation_t *invocation = &runner->shard_state.invocation;
     const cake__shard_verb_t verb = invocation->envelope.verb;
     invocation->is_open = runner->direct.has_shared_cursors = false;
     runner->context.event_alias = NULL;
+    if (runner->context.txn.err == 0 && exceeds_limits(runner))
+        (void)cake__refuse(runner, CAKE__REFUSED_FULL);
+    /* A read that has effects has deleted an expired key. */
+    invocation->verdict.is_unchanged = invocation->is_unchanged && runner->context.txn.err == 0 &&
+                                       runner->direct.effects.bytes.len == runner->direct.command_start;
     if (runner->context.txn.err == 0)
         end_reservations(&runner->shard_state);
     invocation->has_voted = verb == CAKE__VERB_VALIDATE && runner->context.txn.err == 0;

@@ -126,6 +126,17 @@ static void apply_prepared(cake__runner_t *runner, const cake__prepared_t *prepa
     txn->err = 0;
 }
 
+static void note_commit_version(cake__shard_state_t *shard_state, const cake__prepared_t *prepared)
+{
+    if (prepared->kind == CAKE__LOCKS_SHARD)
+        cake__shard_state_raise_commit_versions(shard_state);
+    for (cake__reader_t keys = cake__reader(prepared->keys.data, prepared->keys.len); cake__reader_left(&keys) > 0;) {
+        (void)cake__get_u8(&keys);
+        shard_state->commit_versions[cake__commit_version_index(cake__get_string(&keys, SIZE_MAX))] =
+            shard_state->dataset->version;
+    }
+}
+
 static void give_away(cake__runner_t *runner, const cake__prepared_t *move)
 {
     cake__stored_state_t state = runner->shard_state.stored;
@@ -156,6 +167,7 @@ bool cake__serve_finish(cake__runner_t *runner)
     if (writes && runner->context.txn.err == 0) {
         cake__commit_as_of(runner, prepared->version);
         cake__resume_versions(runner, version + (runner->context.txn.err == 0));
+        note_commit_version(shard_state, prepared);
     }
     const bool needs_worker = runner->context.txn.err == CAKE__PAUSED;
     if (moves && cake__shard_state_end_unit(runner)) {

@@ -43,8 +43,11 @@ bool cake__invocation_begin(cake__runner_t *runner, cake_slice_t bytes, cake__it
     if (!invocation->is_wrapped)
         return cake__item_decode(bytes, item);
     *item = (cake__item_t){CAKE__ITEM_ENVELOPE};
-    return cake__envelope_decode(bytes, &invocation->envelope) &&
-           (servers[invocation->envelope.verb] != NULL || cake__item_decode(invocation->envelope.item, item));
+    const bool is_valid =
+        cake__envelope_decode(bytes, &invocation->envelope) &&
+        (servers[invocation->envelope.verb] != NULL || cake__item_decode(invocation->envelope.item, item));
+    invocation->unadmitted = item->count;
+    return is_valid;
 }
 
 /* These verbs would publish or change a plan, a catalog or an ownership that may be outdated. */

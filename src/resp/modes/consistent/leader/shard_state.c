@@ -172,6 +172,12 @@ void cake__shard_state_update_locks(cake__runner_t *runner, uint64_t id)
         remove_prepared(&runner->shard_state, known);
 }
 
+void cake__shard_state_raise_commit_versions(cake__shard_state_t *shard_state)
+{
+    for (size_t i = 0; i < CAKE__COMMIT_VERSIONS; i++)
+        shard_state->commit_versions[i] = shard_state->dataset->version;
+}
+
 /* ---- Loading ----------------------------------------------------------------------------------------------------- */
 
 static void read_records(cake__runner_t *runner)
@@ -253,6 +259,7 @@ void cake__shard_state_enter(cake__runner_t *runner, uint64_t term)
     runner->direct.dataset->has_shard_state = true;
     shard_state->term = term;
     shard_state->version = shard_state->dataset->version;
+    cake__shard_state_raise_commit_versions(shard_state);
     read_records(runner);
     runner->context.txn.err = 0;
     cake__raw_scan(&runner->context.txn, &(cake__range_t){.prefix = cake__slice_str(CAKE__PREPARED_RECORDS)},

@@ -86,6 +86,7 @@ typedef struct cake__outflow {
     unsigned recopies;    /* The deferred keys have been queued this often. */
     cake__buf_t blocks;
     uint64_t base;    /* The buffer starts at this position of the stream. */
+    uint64_t pulled;  /* The latest piece has ended at this position. */
     uint64_t backlog; /* So many bytes of effects have been queued since the target last caught up. */
     cake__buf_t scratch;
 } cake__outflow_t;
@@ -109,17 +110,20 @@ typedef struct cake__reservation {
     uint64_t expires_ns;
 } cake__reservation_t;
 
-#define CAKE__RESERVATIONS 64u
+#define CAKE__RESERVATIONS    64u
+#define CAKE__COMMIT_VERSIONS 256u
 
 /* This struct holds the state of the item that is running. */
 typedef struct cake__invocation {
     cake__envelope_t envelope; /* A bare item has the verb CAKE__VERB_RUN. */
     bool is_wrapped;
     cake__shard_verdict_t verdict;
-    cake__buf_t data; /* These bytes become verdict.data. */
-    bool is_open;     /* A unit of a client is running. */
-    bool has_voted;   /* The item has been validated, prepared or decided. */
-    bool has_crossed; /* A script has used a key of another slot. */
+    cake__buf_t data;    /* These bytes become verdict.data. */
+    bool is_open;        /* A unit of a client is running. */
+    bool has_voted;      /* The item has been validated, prepared or decided. */
+    bool has_crossed;    /* A script has used a key of another slot. */
+    bool is_unchanged;   /* No key of the unit has changed since envelope.known_version. */
+    uint64_t unadmitted; /* The guard has yet to admit so many commands of the item's transaction. */
     /* A script is confined to this slot of slot_db. With CAKE__NO_SLOT, it may use only unsharded databases. Other
      * commands have CAKE__MANY_SLOTS. */
     unsigned slot;
@@ -152,9 +156,13 @@ typedef struct cake__shard_state {
     uint64_t closing_route;   /* This route wants that lock. */
     cake__reservation_t reservations[CAKE__RESERVATIONS];
     uint64_t reserved_until_ns; /* All reservations expire by this time. */
+    /* A prepared write gives its keys the version of its preparation, so a key can change without reaching the current
+     * version. No such write to the keys with one hash has been applied after the version in their element. */
+    uint64_t commit_versions[CAKE__COMMIT_VERSIONS];
 
     cake__outflow_t outflow;
     cake__move_t inflow;
+    uint64_t staged;       /* The target has staged the stream of `inflow` up to this position. */
     uint32_t dirty_dbs;    /* These databases have left-over keys, which maintenance deletes. */
     uint64_t sweep_cursor; /* The lowest of those databases is clean below this hash. */
 
@@ -179,6 +187,11 @@ static inline bool cake__shard_state_owns(const cake__shard_state_t *shard_state
 static inline bool cake__move_covers(const cake__move_t *move, unsigned db, unsigned bucket)
 {
     return move->id != 0 && move->db == db && cake__bucket_set_has(&move->buckets, bucket);
+}
+
+static inline size_t cake__commit_version_index(cake_slice_t key)
+{
+    return cake__hash_bytes(key.data, key.len) % CAKE__COMMIT_VERSIONS;
 }
 
 /* The name of a record consists of a prefix and an ID. */
@@ -211,6 +224,8 @@ void cake__shard_state_store_prepared(struct cake__runner *runner, const cake__p
 cake_slice_t cake__shard_state_prepared_effects(const struct cake__runner *runner, uint64_t id);
 /* Makes the shard state's locks of this ID match its record. */
 void cake__shard_state_update_locks(struct cake__runner *runner, uint64_t id);
+/* Notes that a prepared write may have changed any key in the current version of the dataset. */
+void cake__shard_state_raise_commit_versions(cake__shard_state_t *shard_state);
 /* Ends a unit that may have stored the state, the maps or the plan. Returns false after a refusal. */
 bool cake__shard_state_end_unit(struct cake__runner *runner);
 

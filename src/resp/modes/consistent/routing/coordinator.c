@@ -1,17 +1,21 @@
 /* coordinator.c runs one command, transaction or request on the shards that own its keys.
  *
- * With one part, the item just runs. Parts that only read run twice, and the second round confirms that no key has
- * changed since the first. Parts that write use the two-phase commit of participant.c. The coordinator stores nothing,
- * because the shards finish its transactions if it fails (resolver.c).
+ * With one part, the item just runs. Parts that only read see one point in time if no key has changed since the
+ * versions that this node knew when it sent them. Otherwise, a second round confirms that no key has changed since the
+ * first. Parts that write use the two-phase commit of participant.c. The coordinator stores nothing, because the shards
+ * finish its transactions if it fails (resolver.c).
  *
  * A transaction waits for a lock only while it holds none on a shard with a higher number, so no deadlock can form. The
  * first attempt prepares all parts concurrently. After a conflict, the parts prepare in the order of their shards.
  * Of a node's transactions that wait for the same key, only the oldest keeps its locks and retries. */
+#include "group/group.h"
 #include "resp/modes/consistent/routing/route_parts.h"
 #include "store/frontend.h"
 
 #define READ_ATTEMPTS   3u    /* A read uses locks after this many attempts. */
 #define PATIENCE_MAX_MS 4000u /* If this node fails, other commands wait this long for its locks. */
+#define BUNDLE_WAITS    8u    /* A bundle gives up after this many retries, because one key may delay all its units. */
+#define SAVED_MS        10u   /* A decider without keys costs further entries, so it has to save this much time. */
 
 static void begin_attempt(cake__routing_t *route);
 
@@ -43,14 +47,35 @@ static void fail_route(cake__routing_t *route, const cake__route_part_t *part, i
     cake__route_answer(route, err);
 }
 
+static bool is_bundle(const cake__routing_t *route)
+{
+    return (route->limits & CAKE__BUNDLE) != 0;
+}
+
+/* A bundle of reads takes no locks, because most of its units would succeed without them. */
+static bool has_reached_limit(const cake__routing_t *route, const cake__route_part_t *part)
+{
+    return (route->limits != 0 && part->refusal == CAKE__REFUSED_FULL) ||
+           (is_bundle(route) &&
+            (route->waits >= BUNDLE_WAITS || (route->isolation == CAKE__READS && route->attempts >= READ_ATTEMPTS)));
+}
+
+/* Takes the step after a delay, unless the route has to give up on the part. */
+static void retry_step(cake__routing_t *route, const cake__route_part_t *part, void (*step)(cake__routing_t *route))
+{
+    route->step = step;
+    if (has_reached_limit(route, part))
+        fail_route(route, part, CAKE_EBUSY);
+    else if (!cake__route_wait(route, part->refusal != CAKE__REFUSED_LOCKED))
+        fail_route(route, part, CAKE_ENOTENOUGHNODES);
+}
+
 static void retry_attempt(cake__routing_t *route, const cake__route_part_t *part)
 {
     abort_parts(route);
-    route->step = begin_attempt;
     if (part->refusal != CAKE__REFUSED_LOCKED)
         (void)cake__route_queue(route, route->woken_slot);
-    if (!cake__route_wait(route, part->refusal != CAKE__REFUSED_LOCKED))
-        fail_route(route, part, CAKE_ENOTENOUGHNODES);
+    retry_step(route, part, begin_attempt);
 }
 
 static void merge_results(cake__routing_t *route, const cake__route_part_t *veto)
@@ -121,8 +146,8 @@ static cake__route_part_t *review_parts(cake__routing_t *route)
 {
     cake__route_part_t *locked = NULL, *refused = NULL, *failed = NULL;
     CAKE_ASSERT(route->pending == 0);
-    CAKE__PARTS_FOR_EACH(part, route)
-    {
+    for (size_t i = 0; i <= route->count; i++) {
+        cake__route_part_t *part = i < route->count ? route->parts[i] : &route->spare;
         if (part->stage != CAKE__PART_SENT)
             continue;
         const bool is_optional = route->isolation == CAKE__BEST_EFFORT && part->shard != CAKE__HOME;
@@ -158,6 +183,28 @@ static void run_parts(cake__routing_t *route)
     }
 }
 
+/* The versions must stay fixed once the first part is sent, so that all of them precede all reads. */
+static void start_reading(cake__routing_t *route)
+{
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        const cake__shard_t *shard = cake__shards_find(route->consistent, part->shard);
+        part->envelope.known_version = shard == NULL ? 0 : shard->version;
+    }
+    run_parts(route);
+}
+
+/* If no key has changed since its known version, all parts have read the values of the moment at which they left. */
+static bool are_all_unchanged(const cake__routing_t *route)
+{
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        if (!part->verdict.is_unchanged)
+            return false;
+    }
+    return true;
+}
+
 static void end_validation(cake__routing_t *route)
 {
     const cake__route_part_t *part = review_parts(route);
@@ -175,14 +222,12 @@ static void end_running(cake__routing_t *route)
     if (obstacle != NULL && obstacle->err != 0) {
         fail_route(route, obstacle, obstacle->err);
     } else if (obstacle != NULL && obstacle->refusal == CAKE__REFUSED_LOCKED) {
-        route->step = run_parts;
         if (route->woken_slot != 0)
             (void)cake__route_queue(route, route->woken_slot);
-        if (!cake__route_wait(route, false))
-            fail_route(route, obstacle, CAKE_ENOTENOUGHNODES);
+        retry_step(route, obstacle, run_parts);
     } else if (obstacle != NULL) {
         retry_attempt(route, obstacle);
-    } else if (route->isolation != CAKE__READS || route->count < 2) {
+    } else if (route->isolation != CAKE__READS || route->count < 2 || are_all_unchanged(route)) {
         answer_with_results(route);
     } else {
         route->step = end_validation;
@@ -322,20 +367,18 @@ static void end_voting(cake__routing_t *route)
         cake__route_answer(route, CAKE_EUNCERTAIN);
     } else if (obstacle->err != 0) {
         fail_route(route, obstacle, obstacle->err == CAKE_EUNCERTAIN ? CAKE_ENOTENOUGHNODES : obstacle->err);
-    } else if (obstacle->refusal == CAKE__REFUSED_VETOED) {
+    } else if (obstacle->refusal == CAKE__REFUSED_VETOED && obstacle != &route->spare) {
         abort_parts(route);
         merge_results(route, obstacle);
         answer_now(route);
     } else if (obstacle->refusal == CAKE__REFUSED_LOCKED && !cake__route_queue(route, obstacle->verdict.key_hash) &&
                may_wait_for(route, obstacle)) {
         route->is_ordered = true;
-        route->step = collect_votes;
-        if (!cake__route_wait(route, false))
-            fail_route(route, obstacle, CAKE_ENOTENOUGHNODES);
+        retry_step(route, obstacle, collect_votes);
     } else {
         if (obstacle->refusal == CAKE__REFUSED_FENCED)
             route->fenced_ms = (cake__now_ns(route->consistent->store->env) - route->attempt_ns) / CAKE_NS_PER_MS;
-        route->is_ordered |= obstacle->refusal == CAKE__REFUSED_LOCKED;
+        route->is_ordered |= obstacle->refusal == CAKE__REFUSED_LOCKED || obstacle == &route->spare;
         retry_attempt(route, obstacle);
     }
 }
@@ -354,6 +397,43 @@ static bool awaits_leaders(cake__routing_t *route)
     return false;
 }
 
+/* The locks on the other shards wait for the decider, which therefore has to outlive this node. */
+static bool may_decide_here(const cake__shard_t *shard)
+{
+    if (shard == NULL || cake__executor_leader(&shard->executor) != shard->consistent->store->node->id)
+        return false;
+    const cake__planned_shard_t *planned = cake__plan_find(&shard->consistent->sharding.plan, shard->number);
+    return planned != NULL && !planned->is_leaving && planned->member_count >= 3 &&
+           cake__executor_quorum(&shard->executor) >= 2;
+}
+
+/* A shard that this node leads saves a round trip, because the decision need not travel to its leader. If the highest
+ * shard is distant, such a shard decides even without keys. After a conflict, the order of the locks matters more. */
+static cake__route_part_t *choose_decider(cake__routing_t *route)
+{
+    cake__consistent_t *consistent = route->consistent;
+    cake__route_part_t *highest = route->parts[route->count - 1];
+    if (route->is_ordered)
+        return highest;
+    for (size_t i = route->count; i-- > 0;) {
+        if (may_decide_here(cake__shards_find(consistent, route->parts[i]->shard)))
+            return route->parts[i];
+    }
+    const uint64_t latency_ns = cake__shards_find(consistent, highest->shard)->latency_ns;
+    if (latency_ns < SAVED_MS * CAKE_NS_PER_MS)
+        return highest;
+    CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
+    {
+        if (!may_decide_here(shard) || shard->latency_ns + SAVED_MS * CAKE_NS_PER_MS > latency_ns ||
+            shard->executor.is_busy || shard->executor.group->is_split)
+            continue;
+        route->spare.shard = shard->number;
+        route->spare.item = (cake__item_t){CAKE__ITEM_TRANSACTION, .db = route->item.db, .protocol = 2};
+        return &route->spare;
+    }
+    return highest;
+}
+
 static void begin_commit(cake__routing_t *route)
 {
     const bool is_lock = route->splitter == &cake__lock_splitter;
@@ -362,7 +442,7 @@ static void begin_commit(cake__routing_t *route)
     if (awaits_leaders(route))
         return;
     if (route->decider == NULL && !is_lock)
-        route->decider = route->parts[route->count - 1];
+        route->decider = choose_decider(route);
     const cake__shard_t *decider = cake__shards_open(route->consistent, is_lock ? CAKE__HOME : route->decider->shard);
     route->id = cake__draw_u64(route->consistent->store->env) | 1;
     route->fence = decider == NULL ? 0 : decider->fence;
@@ -429,8 +509,8 @@ static bool awaits_woken_clients(cake__routing_t *route)
 
 static void send_parts(cake__routing_t *route)
 {
-    const bool uses_locks =
-        route->isolation == CAKE__WRITES || (route->isolation == CAKE__READS && route->attempts >= READ_ATTEMPTS);
+    const bool uses_locks = route->isolation == CAKE__WRITES ||
+                            (route->isolation == CAKE__READS && route->attempts >= READ_ATTEMPTS && !is_bundle(route));
     spread_scripts(route);
     if (route->err != 0 || route->trail.err != 0)
         fail_route(route, NULL, route->err != 0 ? route->err : route->trail.err);
@@ -438,8 +518,10 @@ static void send_parts(cake__routing_t *route)
         retry_attempt(route, route->parts[0]);
     else if ((uses_locks && route->count > 1) || route->splitter == &cake__lock_splitter)
         begin_commit(route);
-    else
+    else if (route->isolation != CAKE__READS || route->count < 2)
         run_parts(route);
+    else if (!is_bundle(route) || !awaits_leaders(route))
+        start_reading(route);
     route->attempts++;
 }
 

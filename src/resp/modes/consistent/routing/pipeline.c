@@ -1,201 +1,307 @@
-/* pipeline.c routes a pipeline whose commands have one slot each, or no keys at all.
- *
- * Each round sends every shard its commands in their order. A shard runs a prefix of them, and the rest joins the next
- * round. The commands of one slot are always in one part, so they keep their order even while the slot moves. The
- * pipeline ends before a command that blocks or needs several shards, which thereby waits for the earlier ones. */
-#include "resp/acl/check.h"
-#include "resp/modes/consistent/routing/route_parts.h"
+/* pipeline.c sends the units of a pipeline in rounds, and returns their replies in order. See pipeline.h. */
+#include "resp/modes/consistent/routing/pipeline.h"
 
-#define KEYLESS  CAKE__BUCKETS
-#define KEPT_MAX (4u << 20) /* Above this size of early replies, only the shard of the next reply gets commands. */
+#include "resp/protocol/reply_reader.h"
+#include "store/frontend.h"
 
-typedef enum { COMMAND_DUE, COMMAND_SENT, COMMAND_DONE } command_stage_t;
-
-typedef struct cake__routed_command {
-    uint32_t at, len; /* The command has these bytes of the item's body. */
-    uint16_t bucket;
-    command_stage_t stage;
-    cake__route_part_t *part;
-    size_t kept_at; /* The trace and the reply of a command that is done are two strings in route->trail. */
-} command_t;
-
-/* The client's node has checked only the first command of a pipeline. A user without EVAL must not add scripts. */
-void cake__route_spread_script(cake__routing_t *route, const cake__command_t *command)
-{
-    const cake__resp_request_t *request = &route->request;
-    cake__acl_user_t user;
-    if (!cake__runs_scripts(command) || (strcmp(command->name, "eval") != 0 && strcmp(command->name, "eval_ro") != 0))
-        return;
-    if (!cake__acl_read_ticket(route->item.user, &user) ||
-        cake__acl_check(user.permissions, command, request->argv, request->argc).reason == CAKE__ACL_ALLOWED)
-        cake__script_spread(route->consistent, request->argv[1]);
-}
-
-/* Returns the bucket of the command in route->request, KEYLESS, or a greater number if it needs the coordinator. */
-static unsigned find_bucket(const cake__routing_t *route, const cake__command_t *command)
-{
-    const cake__resp_request_t *request = &route->request;
-    if (command == NULL || (command->flags & CMD_BLOCKING) != 0 || command->spread >= SPREAD_COPY)
-        return KEYLESS + 1;
-    const unsigned slot = cake__command_slot(command, request->argv, request->argc);
-    if (slot == CAKE__NO_SLOT)
-        return cake__runs_scripts(command) ? KEYLESS + 1 : KEYLESS;
-    return slot == CAKE__MANY_SLOTS ? KEYLESS + 1 : slot / CAKE__SLOTS_PER_BUCKET;
-}
-
-bool cake__pipeline_start(cake__routing_t *route)
-{
-    const cake__command_t *command;
-    if (route->item.type != CAKE__ITEM_COMMANDS || route->item.count < 2 ||
-        (route->commands = cake__calloc(route->consistent->alloc, route->item.count, sizeof(command_t))) == NULL)
-        return false;
-    size_t count = 0;
-    for (size_t at = 0, end = 0; count < route->item.count && cake__route_read(route, &end, &command); at = end) {
-        const unsigned bucket = find_bucket(route, command);
-        if (bucket > KEYLESS || (count > 0 && (bucket == KEYLESS) != (route->commands[0].bucket == KEYLESS)))
-            break;
-        cake__route_spread_script(route, command);
-        route->commands[count++] = (command_t){(uint32_t)at, (uint32_t)(end - at), (uint16_t)bucket};
-    }
-    route->command_count = count < 2 ? 0 : count;
-    return count >= 2;
-}
+#define BUNDLE_SHRINKING 4u /* After a bundle has given up, the next one has at most this fraction of its units. */
 
 /* ---- Replies ----------------------------------------------------------------------------------------------------- */
 
-static void keep_reply(cake__routing_t *route, command_t *command, cake_slice_t trace, cake_slice_t reply)
+static void keep_reply(cake__routing_t *route, cake__routed_unit_t *unit, cake_slice_t trace, cake_slice_t reply)
 {
-    command->stage = COMMAND_DONE;
-    command->kept_at = route->trail.len;
+    unit->is_done = true;
+    unit->kept_at = route->trail.len;
     cake__put_string(&route->trail, trace);
     cake__put_string(&route->trail, reply);
 }
 
-static void append_reply(cake__routing_t *route, cake_slice_t trace, cake_slice_t reply)
+static void keep_failure(cake__routing_t *route, cake__routed_unit_t *unit, int err, uint16_t shard)
 {
-    CAKE_ASSERT(route->answered < route->command_count);
-    cake__put_string(&route->trace, trace);
-    cake__put_string(&route->reply, reply);
-    route->answered++;
+    const cake__failed_reply_t failure = {0, (uint8_t)-err, shard};
+    keep_reply(route, unit, cake__slice(NULL, 0), cake__slice(&failure, sizeof failure));
 }
 
 /* A reply goes into the result if all earlier ones have arrived, and otherwise waits in route->trail. */
-static void take_reply(cake__routing_t *route, command_t *command, cake_slice_t trace, cake_slice_t reply)
+static void take_reply(cake__routing_t *route, cake__routed_unit_t *unit, cake_slice_t trace, cake_slice_t reply)
 {
-    if (command == &route->commands[route->answered])
-        append_reply(route, trace, reply);
-    else
-        keep_reply(route, command, trace, reply);
-}
-
-static void fail_command(cake__routing_t *route, command_t *command, int err, uint16_t shard)
-{
-    const cake__failed_reply_t failure = {0, (uint8_t)-err, shard};
-    take_reply(route, command, cake__slice(NULL, 0), cake__slice(&failure, sizeof failure));
+    if (unit != &route->units[route->answered]) {
+        keep_reply(route, unit, trace, reply);
+        return;
+    }
+    cake__put_string(&route->trace, trace);
+    cake__put_string(&route->reply, reply);
+    route->answered++;
 }
 
 /* The replies that still have to wait are copied, so the memory of the others is freed. */
 static void collect_replies(cake__routing_t *route)
 {
     cake__buf_t kept = route->trail;
+    if (kept.err != 0)
+        return;
     route->trail = (cake__buf_t){.alloc = kept.alloc};
-    CAKE__PARTS_FOR_EACH(part, route)
-    {
-        part->replies = cake__reader(part->result.replies.data, part->result.replies.len);
-        part->values = cake__reader(part->result.traces.data, part->result.traces.len);
-    }
-    for (size_t i = route->answered; i < route->command_count; i++) {
-        command_t *command = &route->commands[i];
-        cake__route_part_t *part = command->part;
-        if (command->stage == COMMAND_DONE) {
-            cake__reader_t reader = cake__reader(kept.data + command->kept_at, kept.len - command->kept_at);
+    for (size_t i = route->answered; i < route->unit_count; i++) {
+        cake__routed_unit_t *unit = &route->units[i];
+        cake__route_part_t *part = unit->part;
+        unit->part = NULL;
+        if (unit->is_done) {
+            cake__reader_t reader = cake__reader(kept.data + unit->kept_at, kept.len - unit->kept_at);
             const cake_slice_t trace = cake__get_string(&reader, SIZE_MAX);
-            take_reply(route, command, trace, cake__get_string(&reader, SIZE_MAX));
-        } else if (command->stage == COMMAND_SENT && part->err != 0) {
-            fail_command(route, command, part->err, part->shard);
-        } else if (command->stage == COMMAND_SENT && cake__reader_left(&part->replies) > 0) {
-            const cake_slice_t trace = cake__get_string(&part->values, SIZE_MAX);
-            take_reply(route, command, trace, cake__get_string(&part->replies, SIZE_MAX));
-        } else {
-            command->stage = COMMAND_DUE;
+            take_reply(route, unit, trace, cake__get_string(&reader, SIZE_MAX));
+        } else if (part != NULL && part->err != 0) {
+            const cake__failed_reply_t failure = {0, (uint8_t)-part->err, part->shard};
+            take_reply(route, unit, cake__slice(NULL, 0), cake__slice(&failure, sizeof failure));
+        } else if (part != NULL && cake__reader_left(&part->replies) > 0) {
+            const cake_slice_t trace = cake__get_string(&part->traces, SIZE_MAX);
+            take_reply(route, unit, trace, cake__get_string(&part->replies, SIZE_MAX));
         }
     }
     cake__buf_free(&kept);
 }
 
+/* An invalidation that overtakes a waiting reply ends the client's interest in the key, although the client then
+ * caches that reply. The results therefore repeat their `uses` until no reply waits. */
 static void answer_with_replies(cake__routing_t *route, size_t earlier_count)
 {
-    const cake__item_result_t result = {
-        .db = route->item.db, .traces = cake__buf_slice(&route->trace), .replies = cake__buf_slice(&route->reply)};
+    const cake__item_result_t result = {.db = route->item.db,
+                                        .uses = cake__buf_slice(&route->uses),
+                                        .traces = cake__buf_slice(&route->trace),
+                                        .replies = cake__buf_slice(&route->reply)};
     cake__item_result_encode(&result, &route->outcome);
-    const bool is_complete =
-        route->trace.err == 0 && route->reply.err == 0 && route->trail.err == 0 && route->outcome.err == 0;
+    const bool is_complete = route->trace.err == 0 && route->reply.err == 0 && route->trail.err == 0 &&
+                             route->uses.err == 0 && route->outcome.err == 0;
     if (!is_complete)
         route->answered = earlier_count;
     route->latest_count = route->answered - earlier_count;
     cake__buf_reuse(&route->trace);
     cake__buf_reuse(&route->reply);
+    if (route->trail.len == 0)
+        cake__buf_reuse(&route->uses);
     cake__route_answer(route, is_complete ? 0 : CAKE_EUNCERTAIN);
 }
 
-static uint16_t find_shard(const cake__routing_t *route, const command_t *command)
-{
-    return command->bucket == KEYLESS
-               ? CAKE__HOME
-               : cake__bucket_owner(&route->consistent->sharding.maps, route->item.db, command->bucket);
-}
-
-static void fail_due_commands(cake__routing_t *route, int err)
+static void fail_open_units(cake__routing_t *route, int err)
 {
     const size_t earlier_count = route->answered;
-    cake__route_clear_parts(route);
-    for (size_t i = route->answered; i < route->command_count; i++) {
-        if (route->commands[i].stage == COMMAND_DONE)
-            continue;
-        const cake__failed_reply_t failure = {0, (uint8_t)-err, find_shard(route, &route->commands[i])};
-        keep_reply(route, &route->commands[i], cake__slice(NULL, 0), cake__slice(&failure, sizeof failure));
+    CAKE__OPEN_UNITS_FOR_EACH(unit, route, route->answered)
+    {
+        keep_failure(route, unit, err, unit->shard);
     }
-    if (route->trail.err == 0)
-        collect_replies(route);
+    collect_replies(route);
     answer_with_replies(route, earlier_count);
 }
 
 static void end_round(cake__routing_t *route)
 {
     const size_t earlier_count = route->answered;
-    CAKE_ASSERT(route->pending == 0 && route->commands[route->answered].stage == COMMAND_SENT);
-    const bool has_moved = route->commands[route->answered].part->refusal == CAKE__REFUSED_MOVED;
+    const cake__route_part_t *first = route->units[route->answered].part;
+    CAKE_ASSERT(route->pending == 0);
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        part->replies = cake__reader(part->result.replies.data, part->result.replies.len);
+        part->traces = cake__reader(part->result.traces.data, part->result.traces.len);
+        if (part->err == 0 && part->result.replies.len > 0)
+            cake__put_bytes(&route->uses, part->result.uses.data, part->result.uses.len);
+    }
     collect_replies(route);
     route->step = cake__pipeline_step;
     if (route->answered > earlier_count || route->trail.err != 0)
         answer_with_replies(route, earlier_count);
-    else if (!cake__route_wait(route, has_moved))
-        fail_due_commands(route, CAKE_ENOTENOUGHNODES);
+    else if (!cake__route_wait(route, first == NULL || first->refusal == CAKE__REFUSED_MOVED))
+        fail_open_units(route, CAKE_ENOTENOUGHNODES);
+}
+
+/* ---- The results of the children --------------------------------------------------------------------------------- */
+
+/* The parent's parts stand for the effects that the child has seen (route.h). */
+static void adopt_uses(cake__routing_t *route, const cake__routing_t *child, cake_slice_t uses)
+{
+    cake__put_bytes(&route->uses, uses.data, uses.len);
+    CAKE__PARTS_FOR_EACH(seen, child)
+    {
+        cake__route_part_t *part = cake__route_part(route, seen->shard);
+        if (part == &route->spare)
+            route->uses.err = CAKE_ENOMEM;
+        if (seen->has_replied)
+            cake__part_note_reply(part, seen->first_number);
+        part->last_number = cake__max_u64(part->last_number, seen->last_number);
+    }
+}
+
+/* The client's node counts a command outside of a transaction itself, so only the commands of its script are traced.
+ * The child no longer needs its buffers. */
+static void keep_bundled_reply(cake__routing_t *child, cake__routed_unit_t *unit, cake__reader_t *traces,
+                               cake__reader_t *replies)
+{
+    cake__buf_t *trace = &child->trace, *reply = &child->reply;
+    cake__buf_clear(trace);
+    cake__buf_clear(reply);
+    if (unit->is_transaction)
+        cake__reply_array(&(cake__reply_t){reply, child->item.protocol}, unit->command_count);
+    for (uint32_t i = 0; i < unit->command_count; i++) {
+        const cake_slice_t nested = cake__get_string(traces, SIZE_MAX), own = cake__get_string(traces, SIZE_MAX);
+        const cake_slice_t bytes = cake__reply_take(replies);
+        cake__put_bytes(trace, nested.data, nested.len);
+        cake__put_bytes(trace, own.data, unit->is_transaction ? own.len : 0);
+        cake__put_bytes(reply, bytes.data, bytes.len);
+    }
+    if (reply->err != 0 || replies->err != 0)
+        keep_failure(child->parent, unit, CAKE_EUNCERTAIN, unit->shard);
+    else
+        keep_reply(child->parent, unit, trace->err == 0 ? cake__buf_slice(trace) : cake__slice(NULL, 0),
+                   cake__buf_slice(reply));
+}
+
+/* One unit must not make the others fail, so the units of a bundle that has had no effects are sent again, with their
+ * full time. If the bundle's transaction has failed, its reply is an error. */
+static void end_bundle(cake__routing_t *child, int err, cake_slice_t trace, cake_slice_t reply)
+{
+    cake__routing_t *route = child->parent;
+    const cake__unit_path_t path = route->units[child->first_unit].path;
+    cake__reader_t traces = cake__reader(trace.data, trace.len), replies = cake__reader(reply.data, reply.len);
+    size_t count = 0;
+    (void)cake__reply_take_number(&replies);
+    CAKE__OPEN_UNITS_FOR_EACH(unit, route, child->first_unit)
+    {
+        if (unit->path != path)
+            continue;
+        if (err == CAKE_EUNCERTAIN && path == CAKE__PATH_WRITES)
+            keep_failure(route, unit, err, child->failed_shard);
+        else if (err == 0 && !cake__reply_is_error(reply))
+            keep_bundled_reply(child, unit, &traces, &replies);
+        else
+            count++;
+    }
+    if (count == 0)
+        return;
+    route->bundle_max = err == 0 || err == CAKE_EBUSY ? cake__min_u64(route->bundle_max, count / BUNDLE_SHRINKING) : 0;
+    route->start_ns = cake__now_ns(route->consistent->store->env);
+}
+
+static void on_child_result(int err, cake_slice_t bytes, void *arg)
+{
+    cake__routing_t *child = arg, *route = child->parent;
+    cake__routed_unit_t *unit = &route->units[child->first_unit];
+    cake__item_result_t result = {.db = 0};
+    if (err == 0 && (!cake__item_result_decode(bytes, &result) || result.replies.len == 0))
+        err = CAKE_EUNCERTAIN;
+    cake__reader_t traces = cake__reader(result.traces.data, result.traces.len);
+    cake__reader_t replies = cake__reader(result.replies.data, result.replies.len);
+    const cake_slice_t trace = cake__get_string(&traces, SIZE_MAX), reply = cake__get_string(&replies, SIZE_MAX);
+    if (err == 0)
+        adopt_uses(route, child, result.uses);
+    if ((child->limits & CAKE__BUNDLE) != 0) {
+        end_bundle(child, err, trace, reply);
+    } else if (err == CAKE_EBUSY && child->limits != 0) {
+        unit->is_large = true;
+        unit->may_bundle = false;
+    } else if (err != 0) {
+        keep_failure(route, unit, err, child->failed_shard);
+    } else {
+        keep_reply(route, unit, trace, reply);
+    }
+    cake__route_release(child);
+    cake__route_resume(route);
 }
 
 /* ---- Sending ----------------------------------------------------------------------------------------------------- */
 
+static bool is_child_abandoned(void *arg, bool is_delayed)
+{
+    const cake__route_caller_t *caller = &((const cake__routing_t *)arg)->parent->caller;
+    return caller->is_abandoned != NULL && caller->is_abandoned(caller->arg, is_delayed);
+}
+
+/* Returns false if the child cannot start. */
+static bool start_child(cake__routing_t *route, const cake__routed_unit_t *first, const cake__item_t *item,
+                        unsigned limits, bool awaits_commit)
+{
+    cake__routing_t *child = cake__route_new(route->consistent, item);
+    if (child == NULL)
+        return false;
+    child->caller = (cake__route_caller_t){on_child_result, is_child_abandoned, child,
+                                           .awaits_commit = awaits_commit || route->caller.awaits_commit};
+    child->parent = route;
+    child->first_unit = (size_t)(first - route->units);
+    child->limits = limits;
+    route->pending++;
+    cake__route_launch(child, cake__coordinator_start);
+    return true;
+}
+
+/* Only the next reply may have any size, because the caller takes that reply before further units run. */
+static void send_alone(cake__routing_t *route, cake__routed_unit_t *unit)
+{
+    const cake__item_t item = cake__pipeline_item_of(route, unit);
+    if (!start_child(route, unit, &item, unit == &route->units[route->answered] ? 0 : CAKE__SHORT_REPLY, false))
+        keep_failure(route, unit, CAKE_ENOMEM, unit->shard);
+}
+
+/* The events of a write on one slot precede those of all later commands on that slot, also on other keys. A bundle
+ * with such a write therefore replies only after its shards have applied it. */
+static void send_bundle(cake__routing_t *route, cake__routed_unit_t *first)
+{
+    cake__item_t item = cake__pipeline_item_of(route, first);
+    cake__buf_t body = {.alloc = route->consistent->alloc};
+    bool awaits_commit = false;
+    item.type = CAKE__ITEM_TRANSACTION;
+    item.count = 0;
+    CAKE__OPEN_UNITS_FOR_EACH(unit, route, first - route->units)
+    {
+        if (unit->path != first->path)
+            continue;
+        cake__put_bytes(&body, unit->commands.data, unit->commands.len);
+        item.count += unit->command_count;
+        awaits_commit |= unit->writes && unit->slot_count == 1;
+    }
+    item.body = cake__buf_slice(&body);
+    if (item.count == first->command_count)
+        send_alone(route, first);
+    else if (body.err != 0 || !start_child(route, first, &item, CAKE__BUNDLE | CAKE__SHORT_REPLY, awaits_commit))
+        route->bundle_max = 0;
+    cake__buf_free(&body);
+}
+
+static void add_to_part(cake__routing_t *route, cake__routed_unit_t *unit)
+{
+    cake__route_part_t *part = unit->part = cake__route_part(route, unit->shard);
+    part->item.has_transactions = unit->is_transaction || (part->count > 0 && part->item.has_transactions);
+    part->item.count = ++part->count;
+    cake__put_bytes(&part->body, unit->bytes.data, unit->bytes.len);
+}
+
+/* While replies wait, the parts keep the numbers of the effects that those replies have seen. */
 void cake__pipeline_step(cake__routing_t *route)
 {
-    const uint8_t *body = route->item.body.data;
-    CAKE_ASSERT(route->answered < route->command_count);
-    const uint16_t first_shard = find_shard(route, &route->commands[route->answered]);
-    cake__route_clear_parts(route);
-    for (size_t i = route->answered; i < route->command_count; i++) {
-        command_t *command = &route->commands[i];
-        const uint16_t shard = find_shard(route, command);
-        if (command->stage == COMMAND_DONE || (route->trail.len > KEPT_MAX && shard != first_shard))
-            continue;
-        command->stage = COMMAND_SENT;
-        command->part = cake__route_part(route, shard);
-        command->part->item.count = ++command->part->count;
-        cake__put_bytes(&command->part->body, body + command->at, command->len);
+    unsigned sent_paths = 0;
+    CAKE_ASSERT(route->answered < route->unit_count && !route->units[route->answered].is_done);
+    if (route->trail.len == 0)
+        cake__route_clear_parts(route);
+    CAKE__PARTS_FOR_EACH(part, route)
+    cake__part_reuse(part);
+    cake__pipeline_choose_paths(route);
+    CAKE__OPEN_UNITS_FOR_EACH(unit, route, route->answered)
+    {
+        if (unit->path == CAKE__PATH_PART)
+            add_to_part(route, unit);
     }
     if (route->err != 0) {
-        fail_due_commands(route, route->err);
+        fail_open_units(route, route->err);
         return;
     }
     route->step = end_round;
     CAKE__PARTS_FOR_EACH(part, route)
-    cake__part_send(part);
+    {
+        if (part->count > 0)
+            cake__part_send(part);
+    }
+    CAKE__OPEN_UNITS_FOR_EACH(unit, route, route->answered)
+    {
+        if (unit->path == CAKE__PATH_ALONE)
+            send_alone(route, unit);
+        else if (unit->path > CAKE__PATH_PART && (sent_paths >> unit->path & 1) == 0)
+            send_bundle(route, unit);
+        sent_paths |= 1u << unit->path;
+    }
 }

@@ -53,8 +53,27 @@ void cake__route_clear_parts(cake__routing_t *route)
         free_buffers(route->parts[--route->count]);
         cake__free(route->consistent->alloc, route->parts[route->count]);
     }
+    if (route->decider == &route->spare)
+        cake__part_reuse(&route->spare);
     free_buffers(&route->spare);
     route->decider = NULL;
+}
+
+void cake__part_reuse(cake__route_part_t *part)
+{
+    const bool has_replied = part->has_replied;
+    const uint64_t first_number = part->first_number, last_number = part->last_number;
+    free_buffers(part);
+    init_part(part, part->route, part->shard);
+    part->has_replied = has_replied;
+    part->first_number = first_number;
+    part->last_number = last_number;
+}
+
+void cake__part_note_reply(cake__route_part_t *part, uint64_t number)
+{
+    part->first_number = part->has_replied ? cake__min_u64(part->first_number, number) : number;
+    part->has_replied = true;
 }
 
 const cake__bucket_maps_t *cake__route_maps(const cake__routing_t *route)
@@ -136,8 +155,8 @@ bool cake__route_queue(cake__routing_t *route, uint64_t key_hash)
 static void free_route(cake__routing_t *route)
 {
     const cake_alloc_t *alloc = route->consistent->alloc;
-    cake__buf_t *const buffers[] = {&route->bytes, &route->outcome, &route->reply,  &route->trace,
-                                    &route->gaps,  &route->trail,   &route->scripts};
+    cake__buf_t *const buffers[] = {&route->bytes, &route->outcome, &route->reply, &route->trace, &route->gaps,
+                                    &route->trail, &route->scripts, &route->slots, &route->uses};
     route->consistent->store->env->ops->timer_cancel(route->consistent->store->env, &route->timer);
     cake__list_remove(&route->link);
     cake__route_clear_parts(route);
@@ -145,7 +164,7 @@ static void free_route(cake__routing_t *route)
         cake__buf_free(buffers[i]);
     cake__resp_free(&route->request);
     cake__free(alloc, (void *)route->parts);
-    cake__free(alloc, route->commands);
+    cake__free(alloc, route->units);
     cake__free(alloc, route);
 }
 
@@ -337,7 +356,7 @@ static void note_verdict(cake__route_part_t *part, int err, const cake__shard_ve
     if (err != 0)
         return;
     part->refusal = verdict->refusal;
-    part->last_number = verdict->number;
+    part->last_number = cake__max_u64(part->last_number, verdict->number);
     part->verdict.held_locks = verdict->held_locks;
 }
 
@@ -358,12 +377,15 @@ static void on_item_verdict(int err, const cake__shard_verdict_t *verdict, void 
         part->verdict = *verdict;
         part->verdict.data = cake__slice(NULL, 0);
         part->verdict.result = cake__buf_slice(&part->bytes);
-        part->first_number = verdict->number;
         if (part->bytes.err != 0 || !cake__item_result_decode(part->verdict.result, &part->result))
             part->err = CAKE_EUNCERTAIN;
         else if (verdict->refusal == CAKE__REFUSED_MOVED && part->result.replies.len == 0 &&
                  cake__owners_have_lost(part->route->consistent, part->shard))
             note_error(part, CAKE_ENOTENOUGHNODES);
+        else if (verdict->refusal == CAKE__ACCEPTED || part->result.replies.len > 0)
+            cake__part_note_reply(part, verdict->number);
+        if (part->err == 0) /* The number of the verdict omits the own effects of a caching client. */
+            part->last_number = cake__max_u64(part->last_number, cake__item_result_own_number(&part->result));
     }
     cake__route_resume(part->route);
 }
@@ -392,6 +414,7 @@ void cake__part_send(cake__route_part_t *part)
     cake__routing_t *route = part->route;
     cake_env_t *env = route->consistent->store->env;
     part->result = (cake__item_result_t){.db = part->item.db};
+    part->envelope.flags |= route->limits;
     if (route->waits > 0 && !is_queued(route)) { /* A reservation would keep the key idle until the route's turn. */
         route->ticket = route->ticket != 0 ? route->ticket : cake__draw_u64(env) | 1;
         part->envelope.route = route->ticket;
@@ -429,6 +452,7 @@ cake__routing_t *cake__route_new(cake__consistent_t *consistent, const cake__ite
     route->start_ns = cake__now_ns(consistent->store->env);
     route->bytes.alloc = route->outcome.alloc = route->reply.alloc = route->trace.alloc = route->gaps.alloc = alloc;
     route->trail.alloc = route->scripts.alloc = route->request.alloc = route->maps.alloc = alloc;
+    route->slots.alloc = route->uses.alloc = alloc;
     init_part(&route->spare, route, CAKE__HOME);
     cake__list_init(&route->link);
     cake__list_push_back(&consistent->sharding.routes, &route->link);
@@ -459,7 +483,7 @@ int cake__route_start(cake__consistent_t *consistent, const cake__item_t *item, 
 
 size_t cake__route_unanswered(const cake__routing_t *route)
 {
-    return route->command_count - route->answered;
+    return route->unit_count - route->answered;
 }
 
 size_t cake__route_answered(const cake__routing_t *route)
@@ -518,7 +542,7 @@ bool cake__route_is_overtaken(const cake__routing_t *route)
     CAKE__PARTS_FOR_EACH(part, route)
     {
         const cake__shard_t *shard = cake__shards_find(route->consistent, part->shard);
-        if (shard == NULL || shard->passed > part->first_number)
+        if (part->has_replied && (shard == NULL || shard->passed > part->first_number))
             return true;
     }
     return false;

@@ -1,8 +1,8 @@
 /* route.h: an item on its way to the shards that own its keys. The caller gets one result, as from a single group.
  *
  *   route.c         parts, retries and the result      split_commands.c   dividing commands and MULTI by their keys
- *   pipeline.c      commands with one slot each        split_database.c   commands on whole databases, and broadcasts
- *   coordinator.c   everything else, atomically        split_transfer.c   RENAME, COPY and MOVE
+ *   pipeline.h      several commands at a time         split_database.c   commands on whole databases, and broadcasts
+ *   coordinator.c   one command, atomically            split_transfer.c   RENAME, COPY and MOVE
  *                                                      split_request.c    the requests of the C API
  *
  * A route consists of *parts*, one for each shard, and works in rounds: it sends some parts, and takes its next step
@@ -24,13 +24,13 @@ typedef struct cake__route_caller {
     cake__bucket_set_t scope;
 } cake__route_caller_t;
 
-/* Starts a route, which the caller releases after its result. The result may cover only the first commands of a
- * pipeline. Returns 0, CAKE_ENOMEM or CAKE_ECLOSED. */
+/* Starts a route, which the caller releases after its result. The result may cover only the first units of a pipeline,
+ * and may repeat the `uses` of an earlier result. Returns 0, CAKE_ENOMEM or CAKE_ECLOSED. */
 int cake__route_start(cake__consistent_t *consistent, const cake__item_t *item, const cake__route_caller_t *caller,
                       cake__routing_t **out);
 /* route may be NULL. */
 void cake__route_release(cake__routing_t *route);
-/* Returns how many commands the route has taken on but not answered. They may have run, so the caller has to ask for
+/* Returns how many units the route has taken on but not answered. They may have run, so the caller has to ask for
  * their replies with cake__route_continue, which returns 0 or CAKE_ECLOSED. */
 size_t cake__route_unanswered(const cake__routing_t *route);
 /* Returns how many replies of a pipeline the latest result has. */

@@ -23,11 +23,12 @@ typedef struct cake__route_part {
     cake__shard_verdict_t verdict; /* The verdict and the result of the latest item point into `bytes`. */
     cake__item_result_t result;
     cake__buf_t bytes;
+    bool has_replied;                   /* first_number is valid. */
     uint64_t first_number, last_number; /* The part has seen the shard's effects up to these numbers. */
 
     /* Dividing and merging use these members as they like. */
     size_t count;
-    cake__reader_t replies, values;
+    cake__reader_t replies, values, traces;
 } cake__route_part_t;
 
 /* The isolation says how the parts run if there are several. */
@@ -74,7 +75,7 @@ struct cake__routing {
 
     cake__route_part_t **parts; /* The parts are sorted by shard. */
     size_t count, capacity;
-    cake__route_part_t spare; /* This part stands in for one that could not be allocated. */
+    cake__route_part_t spare; /* This part is a decider without keys, or stands in after a failed allocation. */
     int err;                  /* Dividing or merging has failed with this error. */
     uint16_t failed_shard;
 
@@ -84,11 +85,17 @@ struct cake__routing {
     cake__buf_t outcome;
     cake__buf_t reply, trace, gaps; /* The splitter writes these pieces of the result. */
 
-    /* pipeline.c */
-    struct cake__routed_command *commands;
-    size_t command_count;
-    size_t answered; /* So many commands have their replies, of which the latest result has latest_count. */
+    /* pipeline.h */
+    struct cake__routed_unit *units;
+    size_t unit_count;
+    size_t answered; /* So many units have their replies, of which the latest result has latest_count. */
     size_t latest_count;
+    size_t bundle_max; /* A bundle has at most this many units. */
+    cake__buf_t slots; /* The units list their further slots here, as u16. */
+    cake__buf_t uses;
+    cake__routing_t *parent; /* The route is a child of this pipeline, unless the pointer is NULL. */
+    size_t first_unit;       /* The child runs this unit of its parent, and the later units of its bundle. */
+    unsigned limits;         /* The child's envelopes have these flags. It fails with CAKE_EBUSY at those limits. */
 
     /* coordinator.c */
     const cake__splitter_t *splitter;
@@ -131,6 +138,10 @@ uint16_t cake__route_owner(const cake__routing_t *route, unsigned db, cake_slice
  * a copy of route->item. If an allocation fails, the function sets route->err. */
 cake__route_part_t *cake__route_part(cake__routing_t *route, uint16_t shard);
 void cake__route_clear_parts(cake__routing_t *route);
+/* Makes the part like a new one, except that it keeps the numbers of the effects that it has seen. */
+void cake__part_reuse(cake__route_part_t *part);
+/* Notes that a reply of the part has seen the shard's effects up to this number. */
+void cake__part_note_reply(cake__route_part_t *part, uint64_t number);
 /* Reads the command at *at into route->request, and advances *at. Returns false at the end or after an error. The
  * command is NULL if its name is unknown or its number of arguments is wrong. */
 bool cake__route_read(cake__routing_t *route, size_t *at, const cake__command_t **command);
@@ -150,12 +161,14 @@ bool cake__route_wait(cake__routing_t *route, bool is_urgent);
 /* Gives the caller an error, or else route->outcome. The route takes no further step unless it sets one again. */
 void cake__route_answer(cake__routing_t *route, int err);
 
-/* pipeline.c. Returns false if the first two commands of the item do not form a pipeline. */
+/* pipeline_units.c. Returns false if the first two units of the item do not form a pipeline. If the first unit is a
+ * transaction, the route's item then becomes that transaction. */
 bool cake__pipeline_start(cake__routing_t *route);
-/* Sends the commands that have not run yet, if the caller has taken all replies. */
-void cake__pipeline_step(cake__routing_t *route);
 /* Sends the text of an EVAL in route->request to all shards. */
 void cake__route_spread_script(cake__routing_t *route, const cake__command_t *command);
+
+/* pipeline.c. Sends the units that have not run yet, if the caller has taken all replies. */
+void cake__pipeline_step(cake__routing_t *route);
 
 /* coordinator.c */
 void cake__coordinator_start(cake__routing_t *route);

@@ -2,8 +2,12 @@
  *
  * Each part gets its own commands in their order, every SELECT, and its share of the keys of a command like MSET. The
  * trail has a destination_t for each command. A shard follows TO_SHARD, and TO_OWNERS is followed by a shard for each
- * key. A command on the connection stays with the client's node, as a gap in the reply (session/multi.c). */
+ * key. A command on the connection stays with the client's node, as a gap in the reply (session/multi.c).
+ *
+ * The trace of a bundle (pipeline.h) has two strings for each command: the entries of the commands that its script has
+ * run, and its own entry. */
 #include "resp/acl/check.h"
+#include "resp/modes/consistent/formats/trace.h"
 #include "resp/modes/consistent/routing/route_parts.h"
 #include "resp/protocol/reply_reader.h"
 
@@ -12,6 +16,11 @@ typedef enum { TO_SHARD, TO_FIRST, TO_ALL, TO_NODE, TO_OWNERS } destination_t;
 static bool is_transaction(const cake__routing_t *route)
 {
     return route->item.type == CAKE__ITEM_TRANSACTION;
+}
+
+static bool is_bundle(const cake__routing_t *route)
+{
+    return (route->limits & CAKE__BUNDLE) != 0;
 }
 
 static size_t step_of(const cake__command_t *command)
@@ -144,7 +153,7 @@ static cake__route_part_t *find_receiver(cake__routing_t *route, destination_t d
 static void divide_commands(cake__routing_t *route)
 {
     choose_destinations(route);
-    route->is_whole = route->count == 1;
+    route->is_whole = route->count == 1 && !is_bundle(route);
     if (route->is_whole || route->err != 0 || route->trail.err != 0)
         return;
     CAKE__PARTS_FOR_EACH(part, route)
@@ -222,9 +231,33 @@ static const cake__route_part_t *open_replies(cake__routing_t *route)
             return part;
         (void)cake__reply_take_number(&part->replies);
         const cake_slice_t trace = cake__get_string(&traces, SIZE_MAX);
-        cake__put_bytes(&route->trace, trace.data, trace.len);
+        part->traces = cake__reader(trace.data, trace.len);
+        if (!is_bundle(route))
+            cake__put_bytes(&route->trace, trace.data, trace.len);
     }
     return NULL;
+}
+
+/* The entry of a script follows those of its commands. Each part of a divided command has an entry, but the command
+ * counts only once. */
+static void merge_bundled_trace(cake__routing_t *route, const cake__command_t *command,
+                                const cake__route_part_t *receiver)
+{
+    bool has_entry = false;
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        if (receiver != NULL ? part != receiver : part->count == 0)
+            continue;
+        const uint8_t *start = part->traces.at, *own = start;
+        for (cake__traced_t traced; cake__trace_next(route->consistent->context, &part->traces, &traced) &&
+                                    (traced.slot == NULL || traced.slot->command != command);)
+            own = part->traces.at;
+        if (has_entry)
+            continue;
+        cake__put_string(&route->trace, cake__slice(start, (size_t)(own - start)));
+        cake__put_string(&route->trace, cake__slice(own, (size_t)(part->traces.at - own)));
+        has_entry = true;
+    }
 }
 
 static void merge_commands(cake__routing_t *route, const cake__route_part_t *veto)
@@ -251,6 +284,8 @@ static void merge_commands(cake__routing_t *route, const cake__route_part_t *vet
             cake__put_u64(&route->gaps, route->reply.len);
             cake__put_u64(&route->gaps, at);
         }
+        if (is_bundle(route))
+            merge_bundled_trace(route, command, receiver);
     }
 }
 

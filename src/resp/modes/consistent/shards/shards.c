@@ -268,7 +268,21 @@ typedef struct {
     cake__verdict_fn fn;
     cake__group_abandoned_fn is_abandoned;
     void *arg;
+    cake__shard_verb_t verb;
+    uint64_t sent_ns;
 } shard_call_t;
+
+/* The latency falls immediately, but needs several slow envelopes in a row to rise. */
+static void note_verdict(const shard_call_t *call, const cake__shard_verdict_t *verdict)
+{
+    cake__shard_t *shard = call->shard;
+    shard->fence = verdict->fence;
+    if (call->verb > CAKE__VERB_FORGET)
+        return;
+    shard->version = verdict->version;
+    shard->latency_ns =
+        cake__min_u64(now_ns_of(shard->consistent) - call->sent_ns, 2 * shard->latency_ns + CAKE_NS_PER_MS);
+}
 
 static void on_verdict(int err, cake_slice_t bytes, void *arg)
 {
@@ -279,7 +293,7 @@ static void on_verdict(int err, cake_slice_t bytes, void *arg)
     if (err == 0 && !cake__shard_verdict_decode(bytes, &verdict))
         err = CAKE_EUNCERTAIN;
     if (err == 0)
-        call.shard->fence = verdict.fence;
+        note_verdict(&call, &verdict);
     if (err == 0 && verdict.refusal == CAKE__REFUSED_MOVED && call.shard->number < CAKE__STRAY)
         cake__shards_learn_maps(consistent, verdict.data);
     if (err == 0 && call.shard->number == CAKE__HOME) {
@@ -306,7 +320,7 @@ int cake__shard_send(cake__shard_t *shard, const cake__envelope_t *envelope, con
     shard_call_t *call = cake__malloc(shard->consistent->alloc, sizeof *call);
     if (call == NULL)
         return CAKE_ENOMEM;
-    *call = (shard_call_t){shard, fn, is_abandoned, arg};
+    *call = (shard_call_t){shard, fn, is_abandoned, arg, envelope->verb, now_ns_of(shard->consistent)};
     cake__envelope_encode(envelope, head);
     const int err = cake__shard_submit(shard, item, on_verdict, call);
     if (err != 0)

@@ -86,7 +86,9 @@ typedef struct cake__shard {
     uint64_t maintenance_version; /* The dataset had this version when maintenance last began. */
     bool was_ready;
     cake__unit_t unit;
-    uint64_t fence; /* The shard has last reported this fence. */
+    uint64_t fence;      /* The shard has last reported this fence. */
+    uint64_t version;    /* The shard has last reported this version of its dataset, unless it is 0. */
+    uint64_t latency_ns; /* The fastest of the last few envelopes has taken about this long. */
 
     uint64_t noted;         /* The effects up to this number have arrived. */
     uint64_t passed;        /* The effects up to this number cannot wake a client that blocks from now on. */

@@ -1,0 +1,409 @@
+/* These tests send pipelines to a database with three shards, and count their log entries and round trips. */
+#include "group/replica.h"
+#include "node/features.h"
+#include "resp/modes/consistent/routes_test.h"
+
+#define LOCK_ID     7u
+#define LARGE_BYTES 200000u
+
+/* The key stays locked for a minute, or until end_lock. Returns the version of its shard. */
+static uint64_t lock_key(site_t *site, int id, test_key_t key)
+{
+    char command[64];
+    (void)snprintf(command, sizeof command, "SET %s locked\r\n", key.text);
+    const cake__shard_verdict_t verdict =
+        call_shard(site, shard_led_by(site, id, 1),
+                   (cake__envelope_t){CAKE__VERB_PREPARE, .id = LOCK_ID, .patience_ms = 60000}, command);
+    assert_int_equal(verdict.refusal, CAKE__ACCEPTED);
+    return verdict.version;
+}
+
+static uint64_t end_lock(site_t *site, int id, cake__shard_verb_t verb)
+{
+    return call_shard(site, shard_led_by(site, id, 1), (cake__envelope_t){verb, .id = LOCK_ID}, "").version;
+}
+
+static uint64_t last_entry(const site_t *site, int id)
+{
+    return shard_led_by(site, id, id)->executor.group->replica->raft.log.last;
+}
+
+static void queue_mixed_unit(const site_t *site, test_pipeline_t *pipeline, unsigned number, unsigned keys)
+{
+    const test_key_t one = key_on(site, 1 + (int)(number / 7 % NODES), number % keys);
+    const test_key_t other = key_on(site, 1 + (int)((number / 7 + 1) % NODES), number % keys);
+    const unsigned kind = number % 7;
+    if (kind == 0)
+        queue_command(pipeline, "SET %s 1", one.text);
+    else if (kind == 1)
+        queue_command(pipeline, "MSET %s 1 %s 1", one.text, other.text);
+    else if (kind == 2)
+        queue_command(pipeline, "MGET %s %s", one.text, other.text);
+    else if (kind == 3)
+        queue_command(pipeline, "EVAL return(redis.call([[INCR]],KEYS[1])) 1 %s", one.text);
+    else if (kind == 4)
+        queue_command(pipeline, "PUBLISH news %u", number);
+    if (kind < 5)
+        return;
+    queue_command(pipeline, "MULTI");
+    queue_command(pipeline, "INCR %s", one.text);
+    queue_command(pipeline, "INCR %s", kind == 5 ? one.text : other.text);
+    queue_command(pipeline, "EXEC");
+}
+
+/* The first pipeline spreads its script, and the others have many or few keys. */
+static void a_mixed_pipeline_needs_few_entries(void **state)
+{
+    static const unsigned key_counts[] = {1, 300, 2};
+    site_t site;
+    uint64_t entries[NODES + 1];
+    open_shards(&site);
+    for (size_t i = 0; i < CAKE_COUNT_OF(key_counts); i++) {
+        test_pipeline_t *pipeline = new_pipeline(&site);
+        for (unsigned number = 0; number < 300; number++)
+            queue_mixed_unit(&site, pipeline, number, key_counts[i]);
+        for (int id = 1; id <= NODES; id++)
+            entries[id] = last_entry(&site, id);
+        (void)finish_pipeline(&site, pipeline);
+        wait_ms(&site.test, 200);
+        assert_int_equal(pipeline->count, 300);
+        assert_true(strstr(pipeline->replies, "failed") == NULL && strstr(pipeline->replies, "ERR") == NULL);
+        for (int id = 1; id <= NODES; id++)
+            assert_in_range(last_entry(&site, id) - entries[id], 1, 5);
+        free_pipeline(pipeline);
+    }
+    test_close(&site.test);
+}
+
+static void assert_order_is_kept(site_t *site, bool is_monitored)
+{
+    const test_key_t a = key_on(site, 1, 0), b = key_on(site, 2, 0), c = key_on(site, 3, 0);
+    test_pipeline_t *pipeline = new_pipeline(site);
+    pipeline->item.is_monitored = is_monitored;
+    queue_command(pipeline, "SET %s 5", a.text);
+    queue_command(pipeline, "MGET %s %s", a.text, b.text);
+    queue_command(pipeline, "MSET %s 1 %s 2", a.text, b.text);
+    queue_command(pipeline, "INCR %s", a.text);
+    queue_command(pipeline, "RENAME %s %s", a.text, c.text);
+    queue_command(pipeline, "INCR %s", c.text);
+    queue_command(pipeline, "MULTI");
+    queue_command(pipeline, "INCR %s", b.text);
+    queue_command(pipeline, "INCR %s", c.text);
+    queue_command(pipeline, "EXEC");
+    queue_command(pipeline, "MSETNX %s 7 %s 7", a.text, b.text);
+    queue_command(pipeline, "DEL %s %s %s", a.text, b.text, c.text);
+    assert_replies(site, pipeline, "+OK;*2$15$-1;+OK;:2;+OK;:3;*2:3:4;:0;:2;");
+}
+
+/* A monitored pipeline has no bundles. */
+static void units_that_share_a_key_keep_their_order(void **state)
+{
+    site_t site;
+    open_shards(&site);
+    assert_order_is_kept(&site, false);
+    assert_order_is_kept(&site, true);
+    test_close(&site.test);
+}
+
+/* An older leader would ignore the limits of a bundle. */
+static void a_cluster_with_an_older_node_has_no_bundles(void **state)
+{
+    enum { COUNT = 10 };
+    site_t site;
+    open_shards(&site);
+    consistent_of(&site, 1)->store->node->version.features &= ~(UINT64_C(1) << CAKE__FEATURE_PIPELINES);
+    test_pipeline_t *pipeline = new_pipeline(&site);
+    for (unsigned i = 0; i < COUNT; i++)
+        queue_command(pipeline, "MSET %s 1 %s 1", key_on(&site, 2, i).text, key_on(&site, 3, i).text);
+    const uint64_t entries = last_entry(&site, 2);
+    assert_replies(&site, pipeline, "+OK;+OK;+OK;+OK;+OK;+OK;+OK;+OK;+OK;+OK;");
+    assert_true(last_entry(&site, 2) - entries >= COUNT);
+    test_close(&site.test);
+}
+
+static void a_transaction_before_a_listing_is_one_unit(void **state)
+{
+    site_t site;
+    open_shards(&site);
+    test_pipeline_t *pipeline = new_pipeline(&site);
+    queue_command(pipeline, "MULTI");
+    queue_command(pipeline, "INCR %s", key_on(&site, 2, 0).text);
+    queue_command(pipeline, "INCR %s", key_on(&site, 3, 0).text);
+    queue_command(pipeline, "EXEC");
+    queue_command(pipeline, "DBSIZE");
+    assert_replies(&site, pipeline, "*2:1:1;");
+    test_close(&site.test);
+}
+
+/* Returns the round trips of the fastest of several equal pipelines on the shards of the two other nodes. */
+static uint64_t count_round_trips(site_t *site, bool writes, unsigned commands)
+{
+    uint64_t ms = UINT64_MAX;
+    for (int repetition = 0; repetition < 6; repetition++) {
+        test_pipeline_t *pipeline = new_pipeline(site);
+        for (unsigned i = 0; i < commands; i++)
+            queue_command(pipeline, "%s %s%s %s%s", writes ? "MSET" : "MGET", key_on(site, 2, i).text,
+                          writes ? " 1" : "", key_on(site, 3, i).text, writes ? " 1" : "");
+        ms = cake__min_u64(ms, finish_pipeline(site, pipeline));
+        assert_null(strstr(pipeline->replies, "failed"));
+        free_pipeline(pipeline);
+        wait_ms(&site->test, 10 * ROUND_TRIP_MS);
+    }
+    return ms / ROUND_TRIP_MS;
+}
+
+static void commands_on_two_distant_shards_need_few_round_trips(void **state)
+{
+    site_t site;
+    open_shards(&site);
+    move_nodes_apart(&site);
+    assert_int_equal(count_round_trips(&site, true, 1), 3);
+    assert_int_equal(count_round_trips(&site, true, 8), 3);
+    assert_in_range(count_round_trips(&site, false, 1), 1, 2);
+    assert_in_range(count_round_trips(&site, false, 8), 1, 2);
+    test_close(&site.test);
+}
+
+/* Another shard may have been read before the transaction was decided. */
+static void a_key_that_was_locked_in_the_known_version_has_changed(void **state)
+{
+    site_t site;
+    char get[64];
+    open_shards(&site);
+    const test_key_t key = key_on(&site, 2, 0);
+    (void)snprintf(get, sizeof get, "GET %s\r\n", key.text);
+    cake__envelope_t read = {CAKE__VERB_RUN, .known_version = lock_key(&site, 2, key)};
+    const uint64_t committed = end_lock(&site, 2, CAKE__VERB_COMMIT);
+    assert_false(call_shard(&site, shard_led_by(&site, 2, 1), read, get).is_unchanged);
+    cake__envelope_t later = {CAKE__VERB_RUN, .known_version = committed};
+    assert_true(call_shard(&site, shard_led_by(&site, 2, 1), later, get).is_unchanged);
+
+    cake__shard_t *shard = shard_led_by(&site, 2, 1);
+    assert_int_equal(cake_group_transfer(shard->executor.group, 3), 0);
+    assert_false(call_shard(&site, shard, read, get).is_unchanged);
+    test_close(&site.test);
+}
+
+static void a_key_that_is_written_after_the_known_version_has_changed(void **state)
+{
+    site_t site;
+    char get[64], set[64];
+    open_shards(&site);
+    cake__shard_t *shard = shard_led_by(&site, 2, 1);
+    (void)snprintf(get, sizeof get, "GET %s\r\n", key_on(&site, 2, 0).text);
+    (void)snprintf(set, sizeof set, "SET %s 1\r\n", key_on(&site, 2, 0).text);
+    const cake__envelope_t run = {CAKE__VERB_RUN};
+    const cake__envelope_t read = {CAKE__VERB_RUN, .known_version = call_shard(&site, shard, run, set).version};
+    assert_true(call_shard(&site, shard, read, get).is_unchanged);
+    (void)call_shard(&site, shard, run, set);
+    assert_false(call_shard(&site, shard, read, get).is_unchanged);
+    test_close(&site.test);
+}
+
+static void a_locked_key_fails_only_its_own_units(void **state)
+{
+    site_t site;
+    open_shards(&site);
+    (void)lock_key(&site, 2, key_on(&site, 2, 1));
+    test_pipeline_t *pipeline = new_pipeline(&site);
+    for (unsigned i = 0; i < 3; i++)
+        queue_command(pipeline, "MSET %s 1 %s 1", key_on(&site, 2, i).text, key_on(&site, 3, i).text);
+    assert_in_range(finish_pipeline(&site, pipeline), 0, 11000);
+    assert_replies(&site, pipeline, "+OK;failed;+OK;");
+    test_close(&site.test);
+}
+
+/* The script uses a key of another slot, which undoes the whole transaction that contains the script. */
+static void a_script_that_is_undone_fails_only_its_own_unit(void **state)
+{
+    site_t site;
+    open_shards(&site);
+    const test_key_t a = key_on(&site, 2, 0), b = key_on(&site, 3, 0);
+    test_pipeline_t *pipeline = new_pipeline(&site);
+    queue_command(pipeline, "MSET %s 1 %s 1", a.text, b.text);
+    queue_command(pipeline, "EVAL return(redis.call([[INCR]],[[elsewhere]])) 1 %s", a.text);
+    queue_command(pipeline, "INCR %s", b.text);
+    assert_replies(&site, pipeline, "+OK;-CROSSSLOT a script or SORT has used a k;:2;");
+    test_close(&site.test);
+}
+
+static void a_shard_refuses_a_bundle_with_a_rejected_command(void **state)
+{
+    site_t site;
+    open_shards(&site);
+    const cake__envelope_t bundle = {CAKE__VERB_RUN, .flags = CAKE__BUNDLE};
+    assert_int_equal(call_shard(&site, shard_led_by(&site, 2, 1), bundle, "PING\r\n").refusal, CAKE__ACCEPTED);
+    assert_int_equal(call_shard(&site, shard_led_by(&site, 2, 1), bundle, "SUNION a b\r\n").refusal,
+                     CAKE__REFUSED_FULL);
+    test_close(&site.test);
+}
+
+/* A long script would keep the keys of all other units locked, and would run again after SCRIPT KILL. */
+static void a_shard_refuses_a_bundle_that_needs_a_worker(void **state)
+{
+    site_t site;
+    char command[64];
+    open_shards(&site);
+    cake__shard_t *shard = shard_led_by(&site, 2, 2);
+    const test_key_t key = key_on(&site, 2, 0);
+    (void)snprintf(command, sizeof command, "SADD %s a b c d e f g h\r\n", key.text);
+    shard->runner->loop_budget = 4;
+    assert_int_equal(call_shard(&site, shard, (cake__envelope_t){CAKE__VERB_RUN, CAKE__BUNDLE}, command).refusal,
+                     CAKE__REFUSED_FULL);
+    assert_int_equal(call_shard(&site, shard, (cake__envelope_t){CAKE__VERB_RUN}, command).refusal, CAKE__ACCEPTED);
+    test_close(&site.test);
+}
+
+static void each_unit_of_a_bundle_has_its_own_trace(void **state)
+{
+    site_t site;
+    open_shards(&site);
+    const test_key_t a = key_on(&site, 2, 0), b = key_on(&site, 3, 0);
+    test_pipeline_t *pipeline = new_pipeline(&site);
+    queue_command(pipeline, "MSET %s 1 %s 1", a.text, b.text);
+    queue_command(pipeline, "EVAL return(redis.call([[INCR]],KEYS[1])) 1 %s", a.text);
+    queue_command(pipeline, "MULTI");
+    queue_command(pipeline, "DECR %s", b.text);
+    queue_command(pipeline, "EXISTS %s %s", a.text, b.text);
+    queue_command(pipeline, "EXEC");
+    (void)finish_pipeline(&site, pipeline);
+    assert_string_equal(pipeline->traces, ";INCR ;DECR EXISTS ;");
+    assert_replies(&site, pipeline, "+OK;:2;*2:0:2;");
+    test_close(&site.test);
+}
+
+static void large_replies_of_several_shards_arrive_one_at_a_time(void **state)
+{
+    enum { COUNT = 12 };
+    site_t site;
+    open_shards(&site);
+    test_pipeline_t *writes = new_pipeline(&site), *reads = new_pipeline(&site);
+    for (unsigned i = 0; i < COUNT; i++) {
+        const test_key_t key = key_on(&site, 2, i);
+        queue_command(writes, "SETRANGE %s %u x", key.text, LARGE_BYTES);
+        queue_command(reads, "MGET %s %s %s", key.text, key.text, key_on(&site, 3, i).text);
+    }
+    (void)finish_pipeline(&site, writes);
+    (void)finish_pipeline(&site, reads);
+    assert_true(reads->count == COUNT && strstr(reads->replies, "failed") == NULL);
+    assert_in_range(reads->largest, 2 * LARGE_BYTES, 3 * LARGE_BYTES);
+    free_pipeline(writes);
+    free_pipeline(reads);
+    test_close(&site.test);
+}
+
+/* The last two replies wait for the locked key, while the first result has already named their keys. */
+static void the_keys_of_a_caching_client_come_with_their_replies(void **state)
+{
+    site_t site;
+    open_shards(&site);
+    const test_key_t locked = key_on(&site, 2, 1), early = key_on(&site, 3, 2), bundled = key_on(&site, 3, 3);
+    (void)lock_key(&site, 2, locked);
+    test_pipeline_t *pipeline = new_pipeline(&site);
+    pipeline->item.is_tracked = true;
+    queue_command(pipeline, "GET %s", key_on(&site, 1, 0).text);
+    queue_command(pipeline, "GET %s", locked.text);
+    queue_command(pipeline, "GET %s", early.text);
+    queue_command(pipeline, "MGET %s %s", key_on(&site, 1, 4).text, bundled.text);
+    start_pipeline(pipeline);
+    wait_ms(&site.test, 200);
+    assert_int_equal(pipeline->count, 1);
+    (void)end_lock(&site, 2, CAKE__VERB_ABORT);
+    (void)finish_pipeline(&site, pipeline);
+    assert_true(strstr(pipeline->uses, locked.text) && strstr(pipeline->uses, early.text) &&
+                strstr(pipeline->uses, bundled.text));
+    free_pipeline(pipeline);
+    test_close(&site.test);
+}
+
+static uint64_t count_home_commands(const site_t *site)
+{
+    const uint16_t leader = cake__executor_leader(&consistent_of(site, 1)->home.executor);
+    return consistent_of(site, leader)->home.runner->command_count;
+}
+
+static void a_message_waits_for_the_writes_before_it(void **state)
+{
+    site_t site;
+    open_shards(&site);
+    (void)lock_key(&site, 2, key_on(&site, 2, 0));
+    const uint64_t commands = count_home_commands(&site);
+    test_pipeline_t *pipeline = new_pipeline(&site);
+    queue_command(pipeline, "SET %s 1", key_on(&site, 2, 0).text);
+    queue_command(pipeline, "PUBLISH news 1");
+    start_pipeline(pipeline);
+    wait_ms(&site.test, 200);
+    assert_int_equal(count_home_commands(&site), commands);
+    (void)end_lock(&site, 2, CAKE__VERB_ABORT);
+    assert_replies(&site, pipeline, "+OK;:0;");
+    test_close(&site.test);
+}
+
+/* Another client's event on the slot of the INCR must not overtake that of the INCR. */
+static void a_bundled_write_on_one_slot_is_applied_before_its_reply(void **state)
+{
+    site_t site;
+    open_shards(&site);
+    move_nodes_apart(&site);
+    test_pipeline_t *pipeline = new_pipeline(&site);
+    queue_command(pipeline, "MSET %s 1 %s 1", key_on(&site, 1, 0).text, key_on(&site, 2, 0).text);
+    queue_command(pipeline, "INCR %s", key_on(&site, 2, 0).text);
+    assert_replies(&site, pipeline, "+OK;:2;");
+    assert_int_equal(shard_led_by(&site, 2, 2)->runner->shard_state.prepared_by_id.count, 0);
+    test_close(&site.test);
+}
+
+static bool is_deciding(void *site)
+{
+    const cake__shard_state_t *shard_state = &shard_led_by(site, 1, 1)->runner->shard_state;
+    return cake__records_count(shard_state->dataset, CAKE__COMMIT_RECORDS) > 0;
+}
+
+/* The followers store the decision only after the coordinator has stopped waiting for it. */
+static void a_bundle_with_an_unknown_outcome_is_not_sent_again(void **state)
+{
+    site_t site;
+    open_shards(&site);
+    const test_key_t a = key_on(&site, 1, 0), b = key_on(&site, 2, 0);
+    test_pipeline_t *pipeline = new_pipeline(&site), *read = new_pipeline(&site);
+    queue_command(pipeline, "DEL %s %s", key_on(&site, 1, 1).text, b.text);
+    queue_command(pipeline, "INCR %s", b.text);
+    queue_command(read, "MGET %s %s", a.text, b.text);
+    start_pipeline(pipeline);
+    assert_true(cake__world_run_until(site.test.voting.cluster.world, is_deciding, &site, CAKE_NEVER));
+    site.test.nodes[2].wal.refusing.err = site.test.nodes[3].wal.refusing.err = CAKE_EIO;
+    wait_ms(&site.test, pipeline->consistent->groups->options.timeout_ms + 500);
+    assert_true(pipeline->is_done);
+    site.test.nodes[2].wal.refusing.err = site.test.nodes[3].wal.refusing.err = 0;
+    wait_ms(&site.test, 15000);
+    assert_replies(&site, pipeline, "failed;failed;");
+    (void)finish_pipeline(&site, read);
+    assert_null(strstr(read->replies, "$12"));
+    free_pipeline(read);
+    test_close(&site.test);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_mixed_pipeline_needs_few_entries),
+        cmocka_unit_test(units_that_share_a_key_keep_their_order),
+        cmocka_unit_test(a_cluster_with_an_older_node_has_no_bundles),
+        cmocka_unit_test(a_transaction_before_a_listing_is_one_unit),
+        cmocka_unit_test(commands_on_two_distant_shards_need_few_round_trips),
+        cmocka_unit_test(a_key_that_was_locked_in_the_known_version_has_changed),
+        cmocka_unit_test(a_key_that_is_written_after_the_known_version_has_changed),
+        cmocka_unit_test(a_locked_key_fails_only_its_own_units),
+        cmocka_unit_test(a_script_that_is_undone_fails_only_its_own_unit),
+        cmocka_unit_test(a_shard_refuses_a_bundle_with_a_rejected_command),
+        cmocka_unit_test(a_shard_refuses_a_bundle_that_needs_a_worker),
+        cmocka_unit_test(each_unit_of_a_bundle_has_its_own_trace),
+        cmocka_unit_test(large_replies_of_several_shards_arrive_one_at_a_time),
+        cmocka_unit_test(the_keys_of_a_caching_client_come_with_their_replies),
+        cmocka_unit_test(a_message_waits_for_the_writes_before_it),
+        cmocka_unit_test(a_bundled_write_on_one_slot_is_applied_before_its_reply),
+        cmocka_unit_test(a_bundle_with_an_unknown_outcome_is_not_sent_again),
+    };
+    cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
