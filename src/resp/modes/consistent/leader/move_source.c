@@ -208,7 +208,23 @@ static bool start_outflow(cake__runner_t *runner)
         return cake__refuse(runner, CAKE__REFUSED_CHANGED);
     cake__outflow_end(shard_state);
     shard_state->outflow.move = (cake__move_t){envelope->id, envelope->db, *buckets};
-    shard_state->outflow.cursor = shard_state->outflow.base = 0;
+    shard_state->outflow.cursor = shard_state->outflow.base = shard_state->outflow.pulled = 0;
+    return true;
+}
+
+/* Returns the rest of the stream after the pieces that are on their way to the target. */
+static bool find_unpulled(cake__runner_t *runner, cake_slice_t *rest)
+{
+    cake__outflow_t *outflow = &runner->shard_state.outflow;
+    const cake__envelope_t *envelope = &runner->shard_state.invocation.envelope;
+    if (!find_rest(runner, rest))
+        return false;
+    if ((envelope->flags & CAKE__PULLS_AHEAD) == 0 || outflow->pulled < envelope->offset)
+        outflow->pulled = envelope->offset;
+    const size_t skipped = (size_t)(outflow->pulled - envelope->offset);
+    CAKE_ASSERT(skipped <= rest->len);
+    if (skipped > 0)
+        *rest = cake__slice((const uint8_t *)rest->data + skipped, rest->len - skipped);
     return true;
 }
 
@@ -220,7 +236,7 @@ bool cake__serve_pull(cake__runner_t *runner)
     cake__invocation_t *invocation = &shard_state->invocation;
     cake_slice_t rest = {NULL, 0}, block;
     if ((invocation->envelope.dbs != 0 && outflow->move.id != invocation->envelope.id && !start_outflow(runner)) ||
-        !find_rest(runner, &rest))
+        !find_unpulled(runner, &rest))
         return true;
     if (rest.len < shard_state->piece_bytes && outflow->cursor < CAKE__HASH_END) {
         if (!queue_keys(runner, outflow->blocks.len - rest.len + shard_state->piece_bytes))
@@ -230,13 +246,15 @@ bool cake__serve_pull(cake__runner_t *runner)
             return false;
         queue_deferred(runner);
     }
-    if (!find_rest(runner, &rest))
+    if (!find_unpulled(runner, &rest))
         return true;
     const cake_slice_t piece = rest;
     while (piece.len - rest.len < shard_state->piece_bytes && cake__dataset_take_block(&rest, &block)) {
     }
     if (rest.len < piece.len)
         cake__put_bytes(&invocation->data, piece.data, piece.len - rest.len);
+    invocation->verdict.offset = outflow->pulled;
+    outflow->pulled += piece.len - rest.len;
     invocation->verdict.is_last_piece = has_queued_all(outflow) && rest.len == 0;
     return true;
 }

@@ -55,6 +55,7 @@ bool cake__serve_open(cake__runner_t *runner)
     const cake__envelope_t *envelope = &shard_state->invocation.envelope;
     const cake__bucket_set_t *buckets = cake__envelope_set(envelope, envelope->db);
     cake__stored_state_t state = shard_state->stored;
+    shard_state->invocation.verdict.checks_offsets = true;
     if (buckets == NULL || state.is_retired || owns_any(shard_state, envelope->db, buckets))
         return cake__decline(runner, CAKE__REFUSED_CHANGED);
     if (shard_state->inflow.id == envelope->id) /* An envelope without effects may run twice. */
@@ -70,6 +71,7 @@ bool cake__serve_open(cake__runner_t *runner)
     if (!cake__shard_state_end_unit(runner))
         return true;
     shard_state->inflow = (cake__move_t){envelope->id, envelope->db, *buckets};
+    shard_state->staged = 0;
     extend_inflow(runner);
     return true;
 }
@@ -121,7 +123,9 @@ bool cake__serve_stage(cake__runner_t *runner)
     CAKE_ASSERT((shard_state->stored.foreign_dbs >> shard_state->inflow.db & 1) != 0 &&
                 !shard_state->stored.is_retired);
     extend_inflow(runner);
-    if (shard_state->shard_lock != NULL)
+    /* A piece can arrive although the one before it has been refused or lost. */
+    if (shard_state->shard_lock != NULL ||
+        (!takes && envelope->data.len > 0 && envelope->offset != shard_state->staged))
         return cake__decline(runner, CAKE__REFUSED_LOCKED);
     if (envelope->data.len > LOOP_PIECES * shard_state->piece_bytes && !runner->is_on_worker)
         return false;
@@ -142,6 +146,8 @@ bool cake__serve_stage(cake__runner_t *runner)
         cake__inflow_abandon(shard_state);
     else if (takes)
         shard_state->inflow.id = 0;
+    else
+        shard_state->staged += envelope->data.len;
     return true;
 }
 

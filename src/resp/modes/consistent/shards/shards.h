@@ -35,10 +35,17 @@ typedef struct cake__mover {
     uint16_t target;
     cake__bucket_set_t buckets;
     uint64_t bytes;          /* The buckets have at least this size. */
-    cake__shard_verb_t verb; /* This envelope is in flight, or the timer will send it. */
-    uint64_t position;       /* The target has staged the stream up to this position. */
-    uint64_t piece_len;      /* The piece after that position has this length. */
-    bool is_last_piece;
+    cake__shard_verb_t verb; /* The move has reached this step. CAKE__VERB_PULL stands for the whole stream. */
+    uint64_t staged;         /* The target has staged the stream up to this position. */
+    uint64_t pulled;         /* The pieces on their way to the target end at this position. */
+    unsigned pieces;         /* So many pieces are being pulled or staged. */
+    unsigned window;         /* So many pieces may be in flight. */
+    unsigned slow_pieces;    /* So many pieces in a row have been slow. */
+    bool checks_offsets;     /* The target can receive several pieces at a time. */
+    bool has_caught_up;      /* A piece in flight reaches the end of the copy. */
+    bool must_rewind;        /* A piece has been refused, so the stream continues at `staged` after those in flight. */
+    uint64_t fastest_ns;     /* No piece has taken less time from the source to the target's commit. */
+    uint64_t pull_ns;        /* While pieces are in flight, the next one starts no earlier than this time. */
     uint64_t fence;
     uint32_t epoch;      /* The source has chosen this epoch when it sealed the buckets. */
     uint64_t give_up_ns; /* The move fails unless it makes progress before this time. */
