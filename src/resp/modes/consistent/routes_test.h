@@ -19,9 +19,11 @@ typedef struct {
     cake__item_t item;
     cake__buf_t body;
     bool is_in_multi;
+    bool sees_all_shards;
     cake_post_t post;
     cake__routing_t *route;
     bool is_done;
+    bool was_applied;    /* The node had all effects that the latest result includes. */
     size_t count;        /* So many units have their replies. */
     size_t largest;      /* The largest result has this many bytes. */
     char replies[16384]; /* Each reply has its first bytes here without line breaks, and then a semicolon. */
@@ -136,6 +138,7 @@ static inline void take_routed_replies(int err, cake_slice_t bytes, void *arg)
     pipeline->uses[0] = 0;
     for (cake__key_read_t use; cake__key_read_decode(&uses, &use);)
         append_text(pipeline->uses, sizeof pipeline->uses, use.key, ' ');
+    pipeline->was_applied = cake__route_is_applied(pipeline->route);
     pipeline->is_done = cake__route_unanswered(pipeline->route) == 0;
     if (pipeline->is_done)
         cake__route_release(pipeline->route);
@@ -146,7 +149,8 @@ static inline void take_routed_replies(int err, cake_slice_t bytes, void *arg)
 static inline void advance_pipeline(void *arg)
 {
     test_pipeline_t *pipeline = arg;
-    const cake__route_caller_t caller = {.fn = take_routed_replies, .arg = pipeline};
+    const cake__route_caller_t caller = {
+        .fn = take_routed_replies, .arg = pipeline, .sees_all_shards = pipeline->sees_all_shards};
     assert_int_equal(pipeline->route != NULL
                          ? cake__route_continue(pipeline->route)
                          : cake__route_start(pipeline->consistent, &pipeline->item, &caller, &pipeline->route),

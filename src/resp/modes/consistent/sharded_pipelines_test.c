@@ -316,6 +316,24 @@ static void the_keys_of_a_caching_client_come_with_their_replies(void **state)
     test_close(&site.test);
 }
 
+/* The PING of a caching client follows the invalidations of all shards. Node 1 seems to lack those of one shard. */
+static void a_pipeline_can_include_the_effects_of_other_shards(void **state)
+{
+    site_t site;
+    open_shards(&site);
+    for (int sees_all_shards = 0; sees_all_shards <= 1; sees_all_shards++) {
+        test_pipeline_t *pipeline = new_pipeline(&site);
+        pipeline->sees_all_shards = sees_all_shards;
+        queue_command(pipeline, "GET %s", key_on(&site, 1, 0).text);
+        queue_command(pipeline, "GET %s", key_on(&site, 2, 0).text);
+        shard_led_by(&site, 3, 1)->noted = 0;
+        (void)finish_pipeline(&site, pipeline);
+        assert_int_equal(pipeline->was_applied, !sees_all_shards);
+        free_pipeline(pipeline);
+    }
+    test_close(&site.test);
+}
+
 static uint64_t count_home_commands(const site_t *site)
 {
     const uint16_t leader = cake__executor_leader(&consistent_of(site, 1)->home.executor);
@@ -400,6 +418,7 @@ int main(void)
         cmocka_unit_test(each_unit_of_a_bundle_has_its_own_trace),
         cmocka_unit_test(large_replies_of_several_shards_arrive_one_at_a_time),
         cmocka_unit_test(the_keys_of_a_caching_client_come_with_their_replies),
+        cmocka_unit_test(a_pipeline_can_include_the_effects_of_other_shards),
         cmocka_unit_test(a_message_waits_for_the_writes_before_it),
         cmocka_unit_test(a_bundled_write_on_one_slot_is_applied_before_its_reply),
         cmocka_unit_test(a_bundle_with_an_unknown_outcome_is_not_sent_again),

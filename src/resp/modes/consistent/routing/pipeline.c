@@ -271,6 +271,19 @@ static void add_to_part(cake__routing_t *route, cake__routed_unit_t *unit)
     cake__put_bytes(&part->body, unit->bytes.data, unit->bytes.len);
 }
 
+/* An empty item returns only the number of its shard's latest effects. */
+static void ask_other_shards(cake__routing_t *route)
+{
+    const cake__item_t empty = {CAKE__ITEM_COMMANDS, .db = route->item.db, .protocol = 2};
+    CAKE__SHARDS_FOR_EACH(shard, &route->consistent->sharding)
+    {
+        cake__route_part_t *part = cake__shard_is_ready(shard) ? cake__route_part(route, shard->number) : NULL;
+        if (part != NULL && part != &route->spare && part->count == 0)
+            cake__part_signal(part, &(cake__envelope_t){CAKE__VERB_RUN}, &empty);
+    }
+    cake__route_listen(route, false);
+}
+
 /* While replies wait, the parts keep the numbers of the effects that those replies have seen. */
 void cake__pipeline_step(cake__routing_t *route)
 {
@@ -296,6 +309,8 @@ void cake__pipeline_step(cake__routing_t *route)
         if (part->count > 0)
             cake__part_send(part);
     }
+    if (route->caller.sees_all_shards && route->answered == 0)
+        ask_other_shards(route);
     CAKE__OPEN_UNITS_FOR_EACH(unit, route, route->answered)
     {
         if (unit->path == CAKE__PATH_ALONE)

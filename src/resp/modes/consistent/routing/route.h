@@ -19,8 +19,9 @@ typedef struct cake__route_caller {
     cake_group_fn fn; /* The function receives an encoded cake__item_result_t or an error, never during the start. */
     cake__group_abandoned_fn is_abandoned; /* The function may be NULL. */
     void *arg;
-    bool awaits_commit; /* The result waits until every shard has applied the transaction. */
-    bool has_scope;     /* Listings cover only the buckets in `scope`. */
+    bool awaits_commit;   /* The result waits until every shard has applied the transaction. */
+    bool sees_all_shards; /* The first result of a pipeline includes the effects of all reachable shards. */
+    bool has_scope;       /* Listings cover only the buckets in `scope`. */
     cake__bucket_set_t scope;
 } cake__route_caller_t;
 
