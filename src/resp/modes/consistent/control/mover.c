@@ -171,15 +171,21 @@ static void on_timer(void *arg)
         fill_window(shard);
 }
 
-/* Only a whole window of slow pieces shows a lasting queue, rather than a short stall. A move whose pieces take less
- * than twice the pace has one piece in flight. */
-static void resize_window(cake__mover_t *mover, uint64_t took_ns)
+/* Only a whole window of slow pieces shows a lasting queue, rather than a short stall. The pieces that are in flight
+ * then say nothing about the smaller window. A move whose pieces take less than twice the pace has one in flight. */
+static void resize_window(cake__mover_t *mover, uint64_t started_ns, uint64_t now_ns)
 {
+    const uint64_t took_ns = now_ns - started_ns;
     mover->fastest_ns = cake__min_u64(mover->fastest_ns, took_ns);
     const bool is_slow = took_ns - mover->fastest_ns > cake__min_u64(mover->fastest_ns / 2, SLOW_MS * CAKE_NS_PER_MS);
-    mover->slow_pieces = is_slow ? mover->slow_pieces + 1 : 0;
-    const uint64_t most = cake__min_u64(mover->fastest_ns / (PACE_MS * CAKE_NS_PER_MS), WINDOW_MAX);
-    const uint64_t window = cake__min_u64(mover->window + !is_slow - (mover->slow_pieces >= mover->window), most);
+    mover->slow_pieces = is_slow ? mover->slow_pieces + (started_ns >= mover->halved_ns) : 0;
+    uint64_t window = mover->window + !is_slow;
+    if (mover->slow_pieces >= window) {
+        window /= 2;
+        mover->slow_pieces = 0;
+        mover->halved_ns = now_ns;
+    }
+    window = cake__min_u64(window, cake__min_u64(mover->fastest_ns / (PACE_MS * CAKE_NS_PER_MS), WINDOW_MAX));
     mover->window = mover->checks_offsets && window > 0 ? (unsigned)window : 1;
 }
 
@@ -223,7 +229,7 @@ static void note_staged(cake__shard_t *shard, const step_t *step)
         mover->staged = cake__max_u64(mover->staged, step->end);
     if (!mover->has_caught_up)
         mover->give_up_ns = cake__deadline_ns(env_of(shard), STALL_MS);
-    resize_window(mover, cake__now_ns(env_of(shard)) - step->started_ns);
+    resize_window(mover, step->started_ns, cake__now_ns(env_of(shard)));
     end_piece(shard, true);
 }
 

@@ -45,6 +45,7 @@ typedef struct cake__mover {
     bool has_caught_up;      /* A piece in flight reaches the end of the copy. */
     bool must_rewind;        /* A piece has been refused, so the stream continues at `staged` after those in flight. */
     uint64_t fastest_ns;     /* No piece has taken less time from the source to the target's commit. */
+    uint64_t halved_ns;      /* The window has last been halved at this time. */
     uint64_t pull_ns;        /* While pieces are in flight, the next one starts no earlier than this time. */
     uint64_t fence;
     uint32_t epoch;      /* The source has chosen this epoch when it sealed the buckets. */
