@@ -401,6 +401,56 @@ static void a_bundle_with_an_unknown_outcome_is_not_sent_again(void **state)
     test_close(&site.test);
 }
 
+static test_pipeline_t *new_reads(const site_t *site)
+{
+    test_pipeline_t *pipeline = new_pipeline(site);
+    pipeline->item.suits_replica = true;
+    return pipeline;
+}
+
+static void the_local_replicas_of_distant_shards_answer_reads_in_one_round_trip(void **state)
+{
+    site_t site;
+    open_shards(&site);
+    const test_key_t first = key_on(&site, 2, 0), second = key_on(&site, 3, 0);
+    test_pipeline_t *pipeline = new_pipeline(&site);
+    queue_command(pipeline, "MSET %s a %s b", first.text, second.text);
+    assert_replies(&site, pipeline, "+OK;");
+    move_nodes_apart(&site);
+    for (int count = 1; count <= 2; count++) {
+        pipeline = new_reads(&site);
+        for (int i = 0; i < count; i++)
+            queue_command(pipeline, "GET %s", i == 0 ? first.text : second.text);
+        assert_int_equal(finish_pipeline(&site, pipeline) / ROUND_TRIP_MS, 1);
+        assert_replies(&site, pipeline, count == 1 ? "$1a;" : "$1a;$1b;");
+    }
+    test_close(&site.test);
+}
+
+/* The replica of node 1 has loaded its shard state before the lock existed. */
+static void a_follower_does_not_read_a_locked_key(void **state)
+{
+    site_t site;
+    open_shards(&site);
+    const test_key_t key = key_on(&site, 2, 0);
+    char command[64];
+    test_pipeline_t *pipeline = new_reads(&site);
+    queue_command(pipeline, "GET %s", key.text);
+    assert_replies(&site, pipeline, "$-1;");
+    cake__shard_t *shard = shard_led_by(&site, 2, 1);
+    (void)snprintf(command, sizeof command, "SET %s new\r\n", key.text);
+    const cake__envelope_t prepare = {CAKE__VERB_PREPARE, .id = 7, .peer = CAKE__HOME, .patience_ms = 5000};
+    assert_int_equal(call_shard(&site, shard, prepare, command).refusal, CAKE__ACCEPTED);
+    pipeline = new_reads(&site);
+    queue_command(pipeline, "GET %s", key.text);
+    start_pipeline(pipeline);
+    wait_ms(&site.test, 100);
+    assert_false(pipeline->is_done);
+    (void)call_shard(&site, shard, (cake__envelope_t){CAKE__VERB_COMMIT, .id = 7}, "");
+    assert_replies(&site, pipeline, "$3new;");
+    test_close(&site.test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -422,6 +472,8 @@ int main(void)
         cmocka_unit_test(a_message_waits_for_the_writes_before_it),
         cmocka_unit_test(a_bundled_write_on_one_slot_is_applied_before_its_reply),
         cmocka_unit_test(a_bundle_with_an_unknown_outcome_is_not_sent_again),
+        cmocka_unit_test(the_local_replicas_of_distant_shards_answer_reads_in_one_round_trip),
+        cmocka_unit_test(a_follower_does_not_read_a_locked_key),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

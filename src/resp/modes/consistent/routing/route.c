@@ -418,6 +418,9 @@ void cake__part_send(cake__route_part_t *part)
     cake_env_t *env = route->consistent->store->env;
     part->result = (cake__item_result_t){.db = part->item.db};
     part->envelope.flags |= route->limits;
+    /* A read on several shards needs the versions of their leaders, and a route that waits needs its reservation. */
+    part->item.suits_replica &=
+        part->envelope.verb == CAKE__VERB_RUN && route->waits == 0 && (route->unit_count > 0 || route->count == 1);
     if (route->waits > 0 && !is_queued(route)) { /* A reservation would keep the key idle until the route's turn. */
         route->ticket = route->ticket != 0 ? route->ticket : cake__draw_u64(env) | 1;
         part->envelope.route = route->ticket;
@@ -480,6 +483,8 @@ int cake__route_start(cake__consistent_t *consistent, const cake__item_t *item, 
     if (route == NULL)
         return consistent->sharding.is_stopped ? CAKE_ECLOSED : CAKE_ENOMEM;
     route->caller = *caller;
+    route->item.suits_replica = item->suits_replica;
+    route->item.staleness = item->staleness;
     cake__route_launch(route, cake__pipeline_start(route) ? cake__pipeline_step : cake__coordinator_start);
     return 0;
 }

@@ -270,6 +270,7 @@ typedef struct {
     void *arg;
     cake__shard_verb_t verb;
     uint64_t sent_ns;
+    bool suits_replica; /* The verdict may describe the local replica instead of the leader. */
 } shard_call_t;
 
 /* The latency falls immediately, but needs several slow envelopes in a row to rise. */
@@ -292,11 +293,11 @@ static void on_verdict(int err, cake_slice_t bytes, void *arg)
     cake__free(consistent->alloc, arg);
     if (err == 0 && !cake__shard_verdict_decode(bytes, &verdict))
         err = CAKE_EUNCERTAIN;
-    if (err == 0)
+    if (err == 0 && !call.suits_replica)
         note_verdict(&call, &verdict);
     if (err == 0 && verdict.refusal == CAKE__REFUSED_MOVED && call.shard->number < CAKE__STRAY)
         cake__shards_learn_maps(consistent, verdict.data);
-    if (err == 0 && call.shard->number == CAKE__HOME) {
+    if (err == 0 && !call.suits_replica && call.shard->number == CAKE__HOME) {
         consistent->sharding.home_dbs = verdict.sharded_dbs;
         update_routed_dbs(consistent);
     }
@@ -320,13 +321,21 @@ int cake__shard_send(cake__shard_t *shard, const cake__envelope_t *envelope, con
     shard_call_t *call = cake__malloc(shard->consistent->alloc, sizeof *call);
     if (call == NULL)
         return CAKE_ENOMEM;
-    *call = (shard_call_t){shard, fn, is_abandoned, arg, envelope->verb, now_ns_of(shard->consistent)};
+    *call = (shard_call_t){shard,
+                           fn,
+                           is_abandoned,
+                           arg,
+                           envelope->verb,
+                           now_ns_of(shard->consistent),
+                           item != NULL && item->suits_replica};
     cake__envelope_encode(envelope, head);
     const int err = cake__shard_submit(shard, item, on_verdict, call);
     if (err != 0)
         cake__free(shard->consistent->alloc, call);
     else if (is_abandoned != NULL)
         cake__group_client_allow_drop(shard->executor.group, is_call_abandoned);
+    if (err == 0 && item != NULL && item->suits_replica)
+        cake__replica_reads_adopt(shard->executor.group, item->staleness);
     return err;
 }
 
