@@ -76,6 +76,23 @@ def test_an_unsharded_database_has_one_primary(cluster):
     assert pipeline(plain, ["DBSIZE"], ["SELECT", 1], ["DBSIZE"]) == [0, b"OK", 1]
 
 
+def test_a_client_can_read_from_the_replicas_of_a_shard(cluster):
+    ports = [free_port() for _ in range(3)]
+    for port in ports:
+        cluster.add("--redis-db", "0=consistent,sharded", "--redis-cluster", str(port))
+    clients = {port: Client(port) for port in ports}
+    reader = clients[ports[0]]
+    wait_for("three primaries", lambda: b"cluster_size:3" in reader("CLUSTER", "INFO"))
+    for client in clients.values():
+        assert client("READONLY") == b"OK"
+    assert all(len(nodes) == 1 for _, _, nodes in get_map(reader))
+    assert reader("CLIENT", "SETINFO", "LIB-NAME", "rueidis") == b"OK"
+    assert reader("CLIENT", "SETINFO", "LIB-VER", "1.0.80") == b"OK"
+    wait_for("the replicas", lambda: all(sorted(nodes) == sorted(ports) for _, _, nodes in get_map(reader)))
+    assert pipeline(reader, ["MULTI"], ["SET", "a", 1], ["EXEC"])[2] == [b"OK"]
+    assert [client("GET", "a") for client in clients.values()] == [b"1"] * 3
+
+
 def test_the_port_has_the_tls_and_the_users_of_the_redis_port(cluster):
     tls, port, users = Tls(cluster.dir), free_port(), cluster.dir / "users"
     password = run("user", users, "default", "admin").out.strip()

@@ -2,17 +2,21 @@
  *
  *      cluster_map.c       which node serves which slots       cluster_command.c   CLUSTER and ASKING
  *      cluster_routing.c   MOVED, CLUSTERDOWN, and the commands that clients send to every node
+ *      cluster_replicas.c  the replicas of a sharded database
  *
  * Every node can forward every command, so the *map* only saves clients a hop. A node builds its map from the leaders
  * that it knows, and from the addresses that the other nodes publish by gossip. A bucket keeps its last leader during
  * an election. If that leader is dead or has no Cluster port, the bucket belongs to the first node with such a port.
  *
  * All nodes appear as primaries, unless one node has all slots. The other nodes then appear as its replicas, because
- * some clients forget the nodes that CLUSTER SLOTS omits, and could not find the next leader.
+ * some clients forget the nodes that CLUSTER SLOTS omits, and could not find the next leader. The clients that
+ * accept two roles for one node also see the other members of a primary's shards as its replicas.
  *
  * The map belongs to the event loop. */
 #ifndef CAKE_RESP_SERVER_CLUSTER_CLUSTER_H
 #define CAKE_RESP_SERVER_CLUSTER_CLUSTER_H
+
+#include <datacake/group.h>
 
 #include "resp/commands/slots.h"
 #include "resp/server/client.h"
@@ -24,6 +28,8 @@ typedef struct cake__cluster_node {
     uint16_t port;
     bool is_suspect;
     char host[CAKE__CLUSTER_HOST_MAX]; /* An IPv6 address has no brackets. */
+    uint8_t member_count;
+    uint16_t members[CAKE_GROUP_REPLICAS_MAX]; /* These nodes are up, and replicate all slots of this node. */
 } cake__cluster_node_t;
 
 typedef struct cake__cluster_bucket {
@@ -65,6 +71,14 @@ void cake__cluster_map_refresh(struct cake__resp_server *server);
 const cake__cluster_node_t *cake__cluster_redirection(const struct cake__resp_server *server, unsigned slot);
 /* Implements the member of cake__host_t that has this name. */
 bool cake__cluster_is_mapped_elsewhere(cake__resp_context_t *context, uint16_t leader);
+
+/* ---- cluster_replicas.c ------------------------------------------------------------------------------------------ */
+
+/* Returns whether the client reads from replicas, and works if a node is both a primary and a replica. */
+bool cake__cluster_accepts_two_roles(const cake__resp_client_t *client);
+/* Fills in the members of all nodes. They are valid until the next refresh of the map. */
+void cake__cluster_find_members(struct cake__resp_server *server);
+bool cake__cluster_is_member(const cake__cluster_node_t *node, const cake__cluster_node_t *primary);
 
 /* ---- cluster_routing.c. The dispatcher calls the first three functions in this order. ---------------------------- */
 

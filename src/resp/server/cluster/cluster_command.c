@@ -36,9 +36,32 @@ static bool is_replica(const cake__cluster_map_t *map, const cake__cluster_node_
     return map->sole_owner != NULL && map->sole_owner != node;
 }
 
-static size_t count_replicas(const cake__cluster_map_t *map)
+/* A view is the map as CLUSTER SLOTS and CLUSTER SHARDS show it to one client. */
+typedef struct {
+    const cake__cluster_map_t *map;
+    bool has_members; /* The members of a primary's shards appear as its replicas. */
+} view_t;
+
+static view_t current_view(const cake__resp_call_t *call)
 {
-    return map->sole_owner != NULL ? map->node_count - 1 : 0;
+    const view_t view = {current_map(call), cake__cluster_accepts_two_roles(cake__client_of(call))};
+    if (view.has_members)
+        cake__cluster_find_members(cake__client_of(call)->server);
+    return view;
+}
+
+static bool is_replica_of(view_t view, const cake__cluster_node_t *node, const cake__cluster_node_t *primary)
+{
+    return is_replica(view.map, node) ||
+           (view.has_members && node != primary && cake__cluster_is_member(node, primary));
+}
+
+static size_t count_replicas(view_t view, const cake__cluster_node_t *primary)
+{
+    size_t count = 0;
+    for (size_t i = 0; i < view.map->node_count; i++)
+        count += is_replica_of(view, &view.map->nodes[i], primary);
+    return count;
 }
 
 /* Advances to the next range of a node, or of any node if `node` is NULL. Returns false at the end. */
@@ -79,15 +102,16 @@ static void reply_endpoint(const cake__reply_t *reply, const cake__cluster_node_
 
 static void run_slots(cake__resp_call_t *call)
 {
-    const cake__cluster_map_t *map = current_map(call);
+    const view_t view = current_view(call);
+    const cake__cluster_map_t *map = view.map;
     cake__reply_array(&call->reply, count_ranges(map, NULL));
     for (slot_range_t range = {0}; next_range(map, NULL, &range);) {
-        cake__reply_array(&call->reply, 3 + count_replicas(map));
+        cake__reply_array(&call->reply, 3 + count_replicas(view, range.owner));
         cake__reply_integer(&call->reply, range.first);
         cake__reply_integer(&call->reply, range.end - 1);
         reply_endpoint(&call->reply, range.owner);
         for (size_t i = 0; i < map->node_count; i++) {
-            if (is_replica(map, &map->nodes[i]))
+            if (is_replica_of(view, &map->nodes[i], range.owner))
                 reply_endpoint(&call->reply, &map->nodes[i]);
         }
     }
@@ -113,9 +137,10 @@ static void reply_shard_node(const cake__resp_call_t *call, const cake__cluster_
 
 static void run_shards(cake__resp_call_t *call)
 {
-    const cake__cluster_map_t *map = current_map(call);
+    const view_t view = current_view(call);
+    const cake__cluster_map_t *map = view.map;
     const cake__reply_t *reply = &call->reply;
-    cake__reply_array(reply, map->node_count - count_replicas(map));
+    cake__reply_array(reply, map->sole_owner != NULL ? 1 : map->node_count);
     for (const cake__cluster_node_t *node = map->nodes; node < map->nodes + map->node_count; node++) {
         if (is_replica(map, node))
             continue;
@@ -127,10 +152,10 @@ static void run_shards(cake__resp_call_t *call)
             cake__reply_integer(reply, range.end - 1);
         }
         cake__reply_text(reply, "nodes");
-        cake__reply_array(reply, 1 + count_replicas(map));
+        cake__reply_array(reply, 1 + count_replicas(view, node));
         reply_shard_node(call, node, "master");
         for (size_t i = 0; i < map->node_count; i++) {
-            if (is_replica(map, &map->nodes[i]))
+            if (is_replica_of(view, &map->nodes[i], node))
                 reply_shard_node(call, &map->nodes[i], "replica");
         }
     }

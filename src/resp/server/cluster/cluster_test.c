@@ -196,6 +196,134 @@ static void all_nodes_show_a_move_at_the_same_time(void **state)
     close_with_client(&site, &clients[0]);
 }
 
+/* Each shard has this many replicas, and all buckets have reached their shards. */
+static void open_with_shards(site_t *site, client_t *client, uint8_t replicas)
+{
+    *site = (site_t){.cluster_nodes = 1 << 1 | 1 << 2 | 1 << 3, .is_sharded = true};
+    voting_open(&site->test.voting, NODES);
+    for (int id = 1; id <= NODES; id++) {
+        open_redis(site, id);
+        redis_group_on(site, id)->opened_replicas = replicas;
+    }
+    wait_ms(&site->test, 30000);
+    client_open(client, &site->test.voting.cluster, 1);
+    assert_contains(client, "CLUSTER INFO", "cluster_size:3");
+}
+
+static void introduce(client_t *client, const char *library, const char *version)
+{
+    char lines[128];
+    (void)snprintf(lines, sizeof lines, "READONLY\r\nCLIENT SETINFO LIB-NAME %s\r\nCLIENT SETINFO LIB-VER %s", library,
+                   version);
+    assert_answer(client, lines, OK OK OK);
+}
+
+/* Returns how often the reply to a command contains a text. */
+static size_t count_in_reply(client_t *client, const char *line, const char *part)
+{
+    size_t count = 0;
+    say(client, line);
+    assert_true(client_wait(client, has_line));
+    cake__world_run_for(client->cluster->world, 10 * CAKE_NS_PER_MS);
+    cake__put_u8(&client->in, 0);
+    for (const char *at = (const char *)client->in.data; (at = strstr(at, part)) != NULL; at++)
+        count++;
+    cake__buf_clear(&client->in);
+    return count;
+}
+
+static size_t count_replicas(client_t *client)
+{
+    return count_in_reply(client, "CLUSTER SHARDS\r\n", "\r\nreplica\r\n");
+}
+
+static void only_clients_that_accept_two_roles_see_the_replicas_of_shards(void **state)
+{
+    static const struct {
+        const char *name, *version;
+        size_t replicas;
+    } libraries[] = {
+        {"redis-py", "9.1.0", 0},
+        {"GlidePy", "2.5.3", 0},
+        {"\"\"", "\"\"", 0},
+        {"go-redis(,go1.26)", "9.12.1", 6},
+        {"go-redis(,go1.26)", "9.13.0", 0},
+        {"jedis", "6.0.0", 0},
+        {"jedis", "unknown", 0},
+        {"jedis", "6.2.0", 6},
+        {"jedis(app)", "10", 6},
+        {"rueidis", "1.0.80", 6},
+    };
+    site_t site;
+    client_t client;
+    open_with_shards(&site, &client, 3);
+    const size_t ranges = count_in_reply(&client, "CLUSTER SLOTS\r\n", "10.0.0.");
+    for (size_t i = 0; i < CAKE_COUNT_OF(libraries); i++) {
+        introduce(&client, libraries[i].name, libraries[i].version);
+        assert_int_equal(count_replicas(&client), libraries[i].replicas);
+        assert_int_equal(count_in_reply(&client, "CLUSTER SLOTS\r\n", "10.0.0."),
+                         libraries[i].replicas != 0 ? 3 * ranges : ranges);
+        assert_int_equal(count_in_reply(&client, "CLUSTER NODES\r\n", "master"), 3);
+    }
+    assert_answer(&client, "READWRITE", OK);
+    assert_int_equal(count_replicas(&client), 0);
+    close_with_client(&site, &client);
+}
+
+/* Checks that CLUSTER SLOTS lists the nodes that have a replica of each slot of the primary. */
+static void assert_true_replicas(const site_t *site, client_t *client, int primary)
+{
+    const cake__consistent_t *consistent = &server_on(site, 1)->consistent;
+    char expected[512];
+    int len = snprintf(expected, sizeof expected, "10.0.0.%d\r\n:6379\r\n$40\r\n%040d\r\n*0\r\n", primary, primary);
+    for (int id = 1; id <= NODES; id++) {
+        bool has_all = id != primary;
+        for (unsigned bucket = 0; has_all && bucket < CAKE__BUCKETS; bucket++) {
+            const cake__shard_t *shard = cake__shards_find(&server_on(site, id)->consistent,
+                                                           cake__bucket_owner(&consistent->sharding.maps, 0, bucket));
+            has_all = cake__consistent_slot_leader(consistent, 0, bucket * CAKE__SLOTS_PER_BUCKET) != primary ||
+                      shard->executor.group->replica != NULL;
+        }
+        if (has_all)
+            len += snprintf(expected + len, sizeof expected - (size_t)len,
+                            "*4\r\n$8\r\n10.0.0.%d\r\n:6379\r\n$40\r\n%040d\r\n*0\r\n", id, id);
+    }
+    assert_contains(client, "CLUSTER SLOTS", expected);
+}
+
+static void the_replicas_of_a_primary_have_all_its_slots(void **state)
+{
+    site_t site;
+    client_t client;
+    open_with_shards(&site, &client, 2);
+    introduce(&client, "rueidis", "1.0.80");
+    assert_int_equal(count_replicas(&client), 3);
+    for (int id = 1; id <= NODES; id++)
+        assert_true_replicas(&site, &client, id);
+
+    /* The other member takes over a shard. No third node has replicas of both its shards. */
+    const cake__planned_shard_t *planned = &server_on(&site, 1)->consistent.sharding.plan.shards[1];
+    const cake__shard_t *shard = cake__shards_find(&server_on(&site, planned->members[0])->consistent, planned->number);
+    assert_int_equal(cake_group_transfer(shard->executor.group, planned->members[1]), 0);
+    wait_ms(&site.test, 100);
+    assert_contains(&client, "CLUSTER INFO", "cluster_size:2");
+    assert_int_equal(count_replicas(&client), 1);
+    close_with_client(&site, &client);
+}
+
+static void a_replica_that_is_down_leaves_the_map_before_its_death(void **state)
+{
+    site_t site;
+    client_t client;
+    open_with_shards(&site, &client, 3);
+    introduce(&client, "rueidis", "1.0.80");
+    crash_node(&site.test, 3);
+    wait_ms(&site.test, 2000);
+    assert_contains(&client, "CLUSTER INFO", "cluster_known_nodes:3");
+    assert_int_equal(count_replicas(&client), 2);
+    close_with_client(&site, &client);
+}
+
 static size_t count_messages(const client_t *client)
 {
     size_t count = 0;
@@ -247,6 +375,9 @@ int main(void)
         cmocka_unit_test(a_script_needs_the_right_to_call_wait),
         cmocka_unit_test(exec_without_multi_is_an_error),
         cmocka_unit_test(all_nodes_show_a_move_at_the_same_time),
+        cmocka_unit_test(only_clients_that_accept_two_roles_see_the_replicas_of_shards),
+        cmocka_unit_test(the_replicas_of_a_primary_have_all_its_slots),
+        cmocka_unit_test(a_replica_that_is_down_leaves_the_map_before_its_death),
         cmocka_unit_test(one_primary_delivers_each_keyspace_event),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
