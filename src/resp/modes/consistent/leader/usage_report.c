@@ -1,5 +1,5 @@
-/* usage_report.c tells the leader which keys a follower has read, because the leader evicts keys, and reports their idle
- * times and the hit rate. The body of a CAKE__ITEM_USAGE is:
+/* usage_report.c tells the leader which keys a follower has read, because the leader evicts keys, and reports their
+ * idle times and the hit rate. The body of a CAKE__ITEM_USAGE is:
  *
  *      u64 hits | u64 misses | for each key: u8 database | string key
  *
