@@ -498,7 +498,8 @@ static bool is_overtaken(const forward_t *forward)
 /* A client whose keys cannot be recorded is disconnected, because it would miss their changes.
  *
  * A read can overtake the effects that it has seen, and those must not invalidate it. A key keeps the lowest number
- * of its reads, because the client may cache any of their replies, and a local read can be older than an earlier one. */
+ * of its reads, because the client may cache any of their replies, and a local read can be older than its
+ * predecessor. */
 static void add_uses(const forward_t *forward)
 {
     cake__session_t *session = forward->session;
