@@ -32,7 +32,8 @@
 #define WINDOW_BYTES           (3 * (uint64_t)CAKE__GROUP_BATCH_BYTES) /* A stream carries more in one round trip. */
 #define WINDOW_REQUESTS        16u /* A window gets at most this many requests in each round trip. */
 #define SHORTEST_TRIP_REQUESTS 3u  /* At the shortest round trip that opens a window, it gets this many requests. */
-#define RESEND_TRIPS           4u  /* A window waits this many round trips longer than RESEND_MS. */
+#define TRIP_MAX_MS            250u /* The first heartbeats after a partition report its whole duration as the round trip. */
+#define RESEND_TRIPS           4u /* A window waits this many round trips longer than RESEND_MS. */
 
 /* The last item may cross the size of a batch, and the length of each item needs at most 4 bytes. */
 _Static_assert(CAKE__GROUP_BATCH_BYTES + CAKE_GROUP_DATA_MAX + 4 * REQUEST_CALLS <= CAKE__GROUP_ITEMS_MAX,
@@ -391,7 +392,7 @@ static uint64_t window_trip_ns(const cake_group_t *group, const cake__group_peer
     const uint64_t trip_ns = cake__max_u64(leader->clock.trip_ns, replica == NULL ? 0 : quorum_trip_ns(replica));
     const bool pays = trip_ns >= groups->peers->limits.long_trip_ns && groups->peers->allows_windows &&
                       cake__node_understands(groups->node, leader->node_id, CAKE__FEATURE_PIPELINES);
-    return pays ? trip_ns : 0;
+    return pays ? cake__min_u64(trip_ns, TRIP_MAX_MS * CAKE_NS_PER_MS) : 0;
 }
 
 static void add_to_window(const cake_groups_t *groups, cake__group_queue_t *queue)

@@ -404,19 +404,36 @@ static void a_window_ignores_the_results_in_the_log(void **state)
 }
 
 /* The client ignores the first replies, because it awaits other numbers meanwhile. */
+static void lose_replies_and_resend(window_test_t *test)
+{
+    submit(test, 2, "a");
+    submit(test, 2, "a");
+    cake__group_queue_t *queue = &test->counters[2].base.group->client.calls->queues[CAKE__GROUP_EXECUTE];
+    queue->sequence += CALLS_MAX;
+    queue->extend_ns = CAKE_NEVER;
+    wait_ms(&test->cluster, 3 * TRIP_MS);
+    queue->sequence -= CALLS_MAX;
+    queue->extend_ns = 0;
+    assert_int_equal(test->counters[2].result_count, 0);
+    ASSERT_RESULTS(test, 2, 3, 4);
+    assert_string_equal(test->counters[1].history, "aa");
+}
+
 static void a_lost_reply_is_sent_again(void **state)
 {
     window_test_t test = {0};
     open_test(&test, TRIP_MS);
-    submit(&test, 2, "a");
-    submit(&test, 2, "a");
-    cake__group_queue_t *queue = &test.counters[2].base.group->client.calls->queues[CAKE__GROUP_EXECUTE];
-    queue->sequence += CALLS_MAX;
-    wait_ms(&test.cluster, 3 * TRIP_MS);
-    queue->sequence -= CALLS_MAX;
-    assert_int_equal(test.counters[2].result_count, 0);
-    ASSERT_RESULTS(&test, 2, 3, 4);
-    assert_string_equal(test.counters[1].history, "aa");
+    lose_replies_and_resend(&test);
+    close_test(&test);
+}
+
+/* A heartbeat that has waited for the end of a partition makes the round trip look longer than the timeout. */
+static void a_delayed_heartbeat_does_not_prevent_resending(void **state)
+{
+    window_test_t test = {0};
+    open_test(&test, TRIP_MS);
+    cake__group_peer_find(test.counters[2].groups, 1)->clock.trip_ns = 12000 * CAKE_NS_PER_MS;
+    lose_replies_and_resend(&test);
     close_test(&test);
 }
 
@@ -502,6 +519,7 @@ int main(void)
         cmocka_unit_test(a_read_whose_result_the_log_omits_runs_again),
         cmocka_unit_test(a_window_ignores_the_results_in_the_log),
         cmocka_unit_test(a_lost_reply_is_sent_again),
+        cmocka_unit_test(a_delayed_heartbeat_does_not_prevent_resending),
         cmocka_unit_test(calls_whose_results_the_session_has_lost_are_uncertain),
         cmocka_unit_test(a_leader_of_an_earlier_version_gets_no_call_of_a_window),
         cmocka_unit_test(a_window_that_has_used_its_numbers_is_followed_by_another_one),
