@@ -202,6 +202,7 @@ struct cake_groups {
     cake__list_t touched;
     cake_deferred_t turn;
     cake_timer_t next_turn;
+    uint64_t turn_count;
     bool is_in_turn;
     bool has_copied;      /* This step of the loop has copied a large record, so further large copies have to wait. */
     unsigned short_turns; /* This many turns in a row have ended early for that reason. */

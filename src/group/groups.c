@@ -101,6 +101,7 @@ static void run_turn(void *arg)
         return;
     groups->now_ns = cake__now_ns(groups->env);
     groups->is_in_turn = true;
+    groups->turn_count++;
     groups->turn_bytes = groups->read_bytes = 0;
     cake__group_snapshots_dispatch(groups);
     cake__group_workers_dispatch(groups);

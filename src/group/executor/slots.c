@@ -155,7 +155,18 @@ size_t cake__slots_count_ready(const cake__group_replica_t *replica)
 cake__group_slot_t *cake__slots_next_ready(const cake__group_replica_t *replica)
 {
     cake__list_t *ready = &replica->speculation->ready_slots;
-    return cake__list_is_empty(ready) ? NULL : CAKE_CONTAINER_OF(ready->next, cake__group_slot_t, ready_link);
+    CAKE_ASSERT(!cake__list_is_empty(ready));
+    cake__group_slot_t *slot = CAKE_CONTAINER_OF(ready->next, cake__group_slot_t, ready_link);
+    const uint64_t turn = replica->group->groups->turn_count;
+    if (!CAKE_CONTAINER_OF(slot->requests.next, cake__queued_request_t, link)->request.is_windowed)
+        return slot;
+    if (slot->turn != turn) {
+        slot->turn = turn;
+        return slot;
+    }
+    cake__list_push_back(ready, cake__list_pop_front(ready));
+    cake__group_touch(replica->group);
+    return NULL;
 }
 
 cake__group_slot_t *cake__slots_find_running(const cake__group_replica_t *replica, const cake__queued_request_t *queued)

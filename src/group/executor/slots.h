@@ -46,13 +46,15 @@ typedef struct cake__group_slot {
     const cake__queued_request_t *running; /* An attempt owns this request. It may be NULL. */
     cake__list_t replies;
     size_t reply_bytes;
+    uint64_t turn; /* The latest attempt in a window has started in this turn of the groups. */
 } cake__group_slot_t;
 
 /* Queues a new request, or repeats the replies to a known one. The request must name the leader's term. */
 void cake__slots_receive(cake__group_replica_t *replica, const cake__group_request_t *request);
 /* Returns the number of slots that are ready. */
 size_t cake__slots_count_ready(const cake__group_replica_t *replica);
-/* Returns the ready slot that has waited longest, or NULL. */
+/* Returns the ready slot that has waited longest. If its window has run in this turn already, the slot moves to the end
+ * instead, and the result is NULL. A turn thus runs one request of each node, and the event loop stays responsive. */
 cake__group_slot_t *cake__slots_next_ready(const cake__group_replica_t *replica);
 /* Returns the slot that waits for the outcome of this request, or NULL. */
 cake__group_slot_t *cake__slots_find_running(const cake__group_replica_t *replica,

@@ -451,14 +451,17 @@ static bool may_start_attempt(cake__group_replica_t *replica)
            cake__state_checksum_verify(replica);
 }
 
-/* Each ready slot gets one attempt. An attempt touches the group, so a window continues in the next pass. */
+/* Each ready slot gets one attempt. An attempt touches the group, so a window continues in the next turn. */
 void cake__replica_execute(cake__group_replica_t *replica)
 {
     if (may_execute(replica) && cake__state_checksum_needs_checkpoint(replica) && cake__state_checksum_verify(replica))
         log_checkpoint(replica);
     cake__slots_send_replies(replica);
-    for (size_t count = cake__slots_count_ready(replica); count > 0 && may_start_attempt(replica); count--)
-        start_attempt(replica, cake__slots_next_ready(replica));
+    for (size_t count = cake__slots_count_ready(replica); count > 0 && may_start_attempt(replica); count--) {
+        cake__group_slot_t *slot = cake__slots_next_ready(replica);
+        if (slot != NULL)
+            start_attempt(replica, slot);
+    }
     if (replica->speculation->announce_ns != 0 &&
         cake__group_is_due(replica->group, replica->speculation->announce_ns)) {
         replica->speculation->announce_ns = 0;

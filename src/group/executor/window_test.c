@@ -16,6 +16,7 @@ typedef struct {
     const cake__group_request_t *copy; /* deliver_copy passes this request to the replica. */
     char history[CALLS_MAX + 1];       /* This leader has run these items. */
     size_t run_count;
+    uint64_t turns[CALLS_MAX];  /* The items have run in these turns. */
     int64_t results[CALLS_MAX]; /* These counts and errors have arrived, in this order. */
     size_t result_count;
     size_t call_count;
@@ -40,6 +41,7 @@ static cake__execution_outcome_t execute_item(cake__executor_t *executor, const 
         cake__put_u8(execution->effects, 1);
     }
     assert_in_range(counter->run_count, 0, CALLS_MAX - 1);
+    counter->turns[counter->run_count] = counter->groups->turn_count;
     counter->history[counter->run_count++] = verb;
     cake__put_u64(execution->result, tally->count);
     if (verb == 'l')
@@ -228,6 +230,17 @@ static void a_request_that_stops_early_continues_before_the_next_one(void **stat
     assert_in_range(await_results(&test, 1), 0, 3 * TRIP_MS / 2);
     ASSERT_RESULTS(&test, 1, 3, 3, 3, 4, 5, 5, 6);
     assert_string_equal(test.counters[1].history, "alwaaga");
+    close_test(&test);
+}
+
+static void a_window_gets_one_attempt_in_each_turn(void **state)
+{
+    window_test_t test = {0};
+    open_test(&test, TRIP_MS);
+    submit(&test, 1, "aaa");
+    ASSERT_RESULTS(&test, 1, 3, 4, 5);
+    const uint64_t *turns = test.counters[1].turns;
+    assert_true(turns[0] < turns[1] && turns[1] < turns[2]);
     close_test(&test);
 }
 
@@ -510,6 +523,7 @@ int main(void)
         cmocka_unit_test(a_fast_network_gets_no_window),
         cmocka_unit_test(a_follower_of_an_earlier_version_prevents_windows),
         cmocka_unit_test(a_request_that_stops_early_continues_before_the_next_one),
+        cmocka_unit_test(a_window_gets_one_attempt_in_each_turn),
         cmocka_unit_test(lost_and_delayed_requests_do_not_change_the_order),
         cmocka_unit_test(unacknowledged_replies_pause_a_window),
         cmocka_unit_test(a_client_without_new_calls_acknowledges_large_replies),
