@@ -16,6 +16,7 @@ typedef struct {
     const cake__group_request_t *copy; /* deliver_copy passes this request to the replica. */
     char history[CALLS_MAX + 1];       /* This leader has run these items. */
     size_t run_count;
+    uint64_t turns[CALLS_MAX];  /* The items have run in these turns. */
     int64_t results[CALLS_MAX]; /* These counts and errors have arrived, in this order. */
     size_t result_count;
     size_t call_count;
@@ -40,6 +41,7 @@ static cake__execution_outcome_t execute_item(cake__executor_t *executor, const 
         cake__put_u8(execution->effects, 1);
     }
     assert_in_range(counter->run_count, 0, CALLS_MAX - 1);
+    counter->turns[counter->run_count] = counter->groups->turn_count;
     counter->history[counter->run_count++] = verb;
     cake__put_u64(execution->result, tally->count);
     if (verb == 'l')
@@ -231,6 +233,17 @@ static void a_request_that_stops_early_continues_before_the_next_one(void **stat
     close_test(&test);
 }
 
+static void a_window_gets_one_attempt_in_each_turn(void **state)
+{
+    window_test_t test = {0};
+    open_test(&test, TRIP_MS);
+    submit(&test, 1, "aaa");
+    ASSERT_RESULTS(&test, 1, 3, 4, 5);
+    const uint64_t *turns = test.counters[1].turns;
+    assert_true(turns[0] < turns[1] && turns[1] < turns[2]);
+    close_test(&test);
+}
+
 /* Each item has a length of one byte. Without items, the request is an acknowledgment. */
 static void deliver_and_expect(window_test_t *test, uint64_t sequence, const char *items, const char *history)
 {
@@ -404,19 +417,36 @@ static void a_window_ignores_the_results_in_the_log(void **state)
 }
 
 /* The client ignores the first replies, because it awaits other numbers meanwhile. */
+static void lose_replies_and_resend(window_test_t *test)
+{
+    submit(test, 2, "a");
+    submit(test, 2, "a");
+    cake__group_queue_t *queue = &test->counters[2].base.group->client.calls->queues[CAKE__GROUP_EXECUTE];
+    queue->sequence += CALLS_MAX;
+    queue->extend_ns = CAKE_NEVER;
+    wait_ms(&test->cluster, 3 * TRIP_MS);
+    queue->sequence -= CALLS_MAX;
+    queue->extend_ns = 0;
+    assert_int_equal(test->counters[2].result_count, 0);
+    ASSERT_RESULTS(test, 2, 3, 4);
+    assert_string_equal(test->counters[1].history, "aa");
+}
+
 static void a_lost_reply_is_sent_again(void **state)
 {
     window_test_t test = {0};
     open_test(&test, TRIP_MS);
-    submit(&test, 2, "a");
-    submit(&test, 2, "a");
-    cake__group_queue_t *queue = &test.counters[2].base.group->client.calls->queues[CAKE__GROUP_EXECUTE];
-    queue->sequence += CALLS_MAX;
-    wait_ms(&test.cluster, 3 * TRIP_MS);
-    queue->sequence -= CALLS_MAX;
-    assert_int_equal(test.counters[2].result_count, 0);
-    ASSERT_RESULTS(&test, 2, 3, 4);
-    assert_string_equal(test.counters[1].history, "aa");
+    lose_replies_and_resend(&test);
+    close_test(&test);
+}
+
+/* A heartbeat that has waited for the end of a partition makes the round trip look longer than the timeout. */
+static void a_delayed_heartbeat_does_not_prevent_resending(void **state)
+{
+    window_test_t test = {0};
+    open_test(&test, TRIP_MS);
+    cake__group_peer_find(test.counters[2].groups, 1)->clock.trip_ns = 12000 * CAKE_NS_PER_MS;
+    lose_replies_and_resend(&test);
     close_test(&test);
 }
 
@@ -493,6 +523,7 @@ int main(void)
         cmocka_unit_test(a_fast_network_gets_no_window),
         cmocka_unit_test(a_follower_of_an_earlier_version_prevents_windows),
         cmocka_unit_test(a_request_that_stops_early_continues_before_the_next_one),
+        cmocka_unit_test(a_window_gets_one_attempt_in_each_turn),
         cmocka_unit_test(lost_and_delayed_requests_do_not_change_the_order),
         cmocka_unit_test(unacknowledged_replies_pause_a_window),
         cmocka_unit_test(a_client_without_new_calls_acknowledges_large_replies),
@@ -502,6 +533,7 @@ int main(void)
         cmocka_unit_test(a_read_whose_result_the_log_omits_runs_again),
         cmocka_unit_test(a_window_ignores_the_results_in_the_log),
         cmocka_unit_test(a_lost_reply_is_sent_again),
+        cmocka_unit_test(a_delayed_heartbeat_does_not_prevent_resending),
         cmocka_unit_test(calls_whose_results_the_session_has_lost_are_uncertain),
         cmocka_unit_test(a_leader_of_an_earlier_version_gets_no_call_of_a_window),
         cmocka_unit_test(a_window_that_has_used_its_numbers_is_followed_by_another_one),
