@@ -213,6 +213,24 @@ static void a_locked_key_fails_only_its_own_units(void **state)
     test_close(&site.test);
 }
 
+/* On their own, these units would wait for each other. */
+static void units_on_the_same_keys_stay_together_while_a_key_is_locked(void **state)
+{
+    site_t site;
+    open_shards(&site);
+    (void)lock_key(&site, 2, key_on(&site, 2, 0));
+    test_pipeline_t *pipeline = new_pipeline(&site);
+    for (unsigned i = 0; i < 10; i++)
+        queue_command(pipeline, "MSET %s 1 %s 1", key_on(&site, 2, 0).text, key_on(&site, 3, 0).text);
+    start_pipeline(pipeline);
+    wait_ms(&site.test, 200);
+    const uint64_t entries = last_entry(&site, 2);
+    (void)end_lock(&site, 2, CAKE__VERB_ABORT);
+    assert_replies(&site, pipeline, "+OK;+OK;+OK;+OK;+OK;+OK;+OK;+OK;+OK;+OK;");
+    assert_in_range(last_entry(&site, 2) - entries, 1, 3);
+    test_close(&site.test);
+}
+
 /* The script uses a key of another slot, which undoes the whole transaction that contains the script. */
 static void a_script_that_is_undone_fails_only_its_own_unit(void **state)
 {
@@ -412,6 +430,7 @@ int main(void)
         cmocka_unit_test(a_key_that_was_locked_in_the_known_version_has_changed),
         cmocka_unit_test(a_key_that_is_written_after_the_known_version_has_changed),
         cmocka_unit_test(a_locked_key_fails_only_its_own_units),
+        cmocka_unit_test(units_on_the_same_keys_stay_together_while_a_key_is_locked),
         cmocka_unit_test(a_script_that_is_undone_fails_only_its_own_unit),
         cmocka_unit_test(a_shard_refuses_a_bundle_with_a_rejected_command),
         cmocka_unit_test(a_shard_refuses_a_bundle_that_needs_a_worker),

@@ -14,7 +14,8 @@
 
 #define READ_ATTEMPTS   3u    /* A read uses locks after this many attempts. */
 #define PATIENCE_MAX_MS 4000u /* If this node fails, other commands wait this long for its locks. */
-#define BUNDLE_WAITS    8u    /* A bundle gives up after this many retries, because one key may delay all its units. */
+#define BUNDLE_WAITS    2u    /* A bundle gives up after this many retries, because one key delays all its units. */
+#define CHAIN_MS        1500u /* Units that could only run one after the other stay in their bundle for this long. */
 #define SAVED_MS        10u   /* A decider without keys costs further entries, so it has to save this much time. */
 
 static void begin_attempt(cake__routing_t *route);
@@ -55,9 +56,12 @@ static bool is_bundle(const cake__routing_t *route)
 /* A bundle of reads takes no locks, because most of its units would succeed without them. */
 static bool has_reached_limit(const cake__routing_t *route, const cake__route_part_t *part)
 {
-    return (route->limits != 0 && part->refusal == CAKE__REFUSED_FULL) ||
-           (is_bundle(route) &&
-            (route->waits >= BUNDLE_WAITS || (route->isolation == CAKE__READS && route->attempts >= READ_ATTEMPTS)));
+    if (route->limits != 0 && part->refusal == CAKE__REFUSED_FULL)
+        return true;
+    if (!is_bundle(route) || (route->isolation == CAKE__READS && route->attempts >= READ_ATTEMPTS))
+        return is_bundle(route);
+    return route->is_chain ? cake__now_ns(route->consistent->store->env) - route->start_ns >= CHAIN_MS * CAKE_NS_PER_MS
+                           : route->waits >= BUNDLE_WAITS;
 }
 
 /* Takes the step after a delay, unless the route has to give up on the part. */

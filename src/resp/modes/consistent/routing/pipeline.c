@@ -213,29 +213,31 @@ static bool is_child_abandoned(void *arg, bool is_delayed)
     return caller->is_abandoned != NULL && caller->is_abandoned(caller->arg, is_delayed);
 }
 
-/* Returns false if the child cannot start. */
-static bool start_child(cake__routing_t *route, const cake__routed_unit_t *first, const cake__item_t *item,
-                        unsigned limits, bool awaits_commit)
+/* Returns NULL if there is no memory, or if the node is stopping. */
+static cake__routing_t *new_child(cake__routing_t *route, const cake__routed_unit_t *first, const cake__item_t *item)
 {
     cake__routing_t *child = cake__route_new(route->consistent, item);
     if (child == NULL)
-        return false;
+        return NULL;
     child->caller = (cake__route_caller_t){on_child_result, is_child_abandoned, child,
-                                           .awaits_commit = awaits_commit || route->caller.awaits_commit};
+                                           .awaits_commit = route->caller.awaits_commit};
     child->parent = route;
     child->first_unit = (size_t)(first - route->units);
-    child->limits = limits;
     route->pending++;
-    cake__route_launch(child, cake__coordinator_start);
-    return true;
+    return child;
 }
 
 /* Only the next reply may have any size, because the caller takes that reply before further units run. */
 static void send_alone(cake__routing_t *route, cake__routed_unit_t *unit)
 {
     const cake__item_t item = cake__pipeline_item_of(route, unit);
-    if (!start_child(route, unit, &item, unit == &route->units[route->answered] ? 0 : CAKE__SHORT_REPLY, false))
+    cake__routing_t *child = new_child(route, unit, &item);
+    if (child == NULL) {
         keep_failure(route, unit, CAKE_ENOMEM, unit->shard);
+        return;
+    }
+    child->limits = unit == &route->units[route->answered] ? 0 : CAKE__SHORT_REPLY;
+    cake__route_launch(child, cake__coordinator_start);
 }
 
 /* The events of a write on one slot precede those of all later commands on that slot, also on other keys. A bundle
@@ -244,6 +246,7 @@ static void send_bundle(cake__routing_t *route, cake__routed_unit_t *first)
 {
     cake__item_t item = cake__pipeline_item_of(route, first);
     cake__buf_t body = {.alloc = route->consistent->alloc};
+    size_t units = 0, followers = 0;
     bool awaits_commit = false;
     item.type = CAKE__ITEM_TRANSACTION;
     item.count = 0;
@@ -253,14 +256,23 @@ static void send_bundle(cake__routing_t *route, cake__routed_unit_t *first)
             continue;
         cake__put_bytes(&body, unit->commands.data, unit->commands.len);
         item.count += unit->command_count;
+        units++;
+        followers += unit->follows;
         awaits_commit |= unit->writes && unit->slot_count == 1;
     }
     item.body = cake__buf_slice(&body);
-    if (item.count == first->command_count)
-        send_alone(route, first);
-    else if (body.err != 0 || !start_child(route, first, &item, CAKE__BUNDLE | CAKE__SHORT_REPLY, awaits_commit))
-        route->bundle_max = 0;
+    cake__routing_t *child = units == 1 || body.err != 0 ? NULL : new_child(route, first, &item);
     cake__buf_free(&body);
+    if (child != NULL) {
+        child->caller.awaits_commit |= awaits_commit;
+        child->limits = CAKE__BUNDLE | CAKE__SHORT_REPLY;
+        child->is_chain = followers > units / 2;
+        cake__route_launch(child, cake__coordinator_start);
+    } else if (units == 1) {
+        send_alone(route, first);
+    } else {
+        route->bundle_max = 0;
+    }
 }
 
 static void add_to_part(cake__routing_t *route, cake__routed_unit_t *unit)

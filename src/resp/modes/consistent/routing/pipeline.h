@@ -43,6 +43,7 @@ typedef struct cake__routed_unit {
     uint16_t shard; /* In the current round, this shard owns the first slot. */
     bool is_spread; /* Another shard owns one of the further slots. */
     cake__unit_path_t path;
+    bool follows; /* An earlier unit of the round has one of the slots. */
     cake__route_part_t *part;
 
     bool is_done;

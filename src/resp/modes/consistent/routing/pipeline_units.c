@@ -198,7 +198,7 @@ static cake__unit_path_t choose_bundle(const cake__routed_unit_t *unit, unsigned
 }
 
 /* A message often announces the writes before it, and waits for them. The units after a message need not wait. */
-static cake__unit_path_t choose_path(const round_t *round, const cake__routed_unit_t *unit)
+static cake__unit_path_t choose_path(const round_t *round, cake__routed_unit_t *unit)
 {
     const cake__routing_t *route = round->route;
     const cake__routed_unit_t *first = &route->units[route->answered];
@@ -211,6 +211,7 @@ static cake__unit_path_t choose_path(const round_t *round, const cake__routed_un
         meets_spread_write |= (slot & ~SLOT_PATHS) == (SLOT_IS_SPREAD | SLOT_IS_WRITTEN);
         bits |= slot;
     }
+    unit->follows = (bits & SLOT_PATHS) != 0;
     cake__unit_path_t path = choose_bundle(unit, bits, meets_spread_write);
     if (path == CAKE__PATH_NONE || !round->may_overlap || round->counts[path] >= route->bundle_max)
         path = unit->is_spread ? CAKE__PATH_ALONE : CAKE__PATH_PART;

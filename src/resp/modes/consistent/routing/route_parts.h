@@ -96,6 +96,7 @@ struct cake__routing {
     cake__routing_t *parent; /* The route is a child of this pipeline, unless the pointer is NULL. */
     size_t first_unit;       /* The child runs this unit of its parent, and the later units of its bundle. */
     unsigned limits;         /* The child's envelopes have these flags. It fails with CAKE_EBUSY at those limits. */
+    bool is_chain;           /* Most units of the child's bundle follow another one on the same slot. */
 
     /* coordinator.c */
     const cake__splitter_t *splitter;
