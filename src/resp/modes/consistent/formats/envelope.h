@@ -17,8 +17,8 @@
 /* Each comment names the members of the envelope that the verb uses, and after the arrow those of the verdict. */
 typedef enum cake__shard_verb {
     /* These verbs run the item (guard.c). Commands on whole databases also need dbs and sets. */
-    /* version: A listing waits for the locks up to this version, or for all if it is 0. known_version -> is_unchanged */
-    CAKE__VERB_RUN,
+    CAKE__VERB_RUN,      /* version: A listing waits for the locks up to this version, or for all if it is 0.
+                          * known_version -> is_unchanged */
     CAKE__VERB_VALIDATE, /* version: The item is refused if one of its keys has changed since. */
     CAKE__VERB_PREPARE,  /* id, peer (the decider), fence, patience_ms */
     CAKE__VERB_DECIDE,   /* id, fence, data (the other shards, as u16) */
