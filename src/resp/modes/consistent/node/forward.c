@@ -218,6 +218,7 @@ static int submit_item(forward_t *forward, const cake__item_t *item)
         return err;
     }
     cake__route_caller_t caller = {on_result, is_item_abandoned, forward, .awaits_commit = session->tracking.is_on};
+    caller.sees_all_shards = item->has_ping;
     caller.has_scope = session->is_cluster && item->type == CAKE__ITEM_COMMANDS && is_listing(session);
     for (unsigned bucket = 0; caller.has_scope && bucket < CAKE__BUCKETS; bucket++) {
         if (session->context->host->is_bucket_mapped_here(session, bucket))
@@ -462,6 +463,7 @@ bool cake__forward_command(cake__resp_call_t *call)
         item.suits_replica = ahead.suits_replica && session->conversion == 0;
         if (ahead.has_ping) /* PING covers all acknowledged writes. */
             item.staleness.max_ms = 0;
+        item.has_ping = ahead.has_ping;
         item.count = ahead.units;
         item.body = ahead.body;
     } else {

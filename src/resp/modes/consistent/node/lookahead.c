@@ -223,18 +223,12 @@ static bool take_command(scan_t *scan, size_t start)
     return true;
 }
 
-static bool cake__route_accepts_transactions(const scan_t *scan)
-{
-    return !scan->is_sharded;
-}
-
 /* EXEC ends the watches, so a transaction with watches is an item of its own. */
 static bool allows_transactions(const scan_t *scan)
 {
     const cake__session_t *session = scan->session;
-    return scan->found.has_transactions ||
-           (session->interests.counts[CAKE__WATCHED] == 0 && cake__route_accepts_transactions(scan) &&
-            cake__store_understands(session->context->store, CAKE__FEATURE_PIPELINES));
+    return scan->found.has_transactions || (session->interests.counts[CAKE__WATCHED] == 0 &&
+                                            cake__store_understands(session->context->store, CAKE__FEATURE_PIPELINES));
 }
 
 /* MULTI was read last. */
@@ -260,14 +254,13 @@ static bool take_transaction(scan_t *scan, size_t start)
     return false;
 }
 
-/* The PING of a caching client follows the invalidations of all shards, of which an item reaches only some. */
 static bool skip_local_command(scan_t *scan)
 {
     const cake__tracking_t *tracking = &scan->session->tracking;
     if (only_replies(scan->command)) {
         scan->has_ping |= tracking->is_on && is_named(scan->command, "ping");
         scan->has_caching_flag = false;
-        return !(scan->has_ping && scan->is_sharded) && passes_checks(scan);
+        return passes_checks(scan);
     }
     if (scan->command->role != ROLE_CLIENT || scan->argc != 3 || !cake__arg_is(scan->key, "caching") ||
         !(tracking->opts_in || tracking->opts_out) || !passes_checks(scan))
@@ -280,8 +273,7 @@ static bool skip_local_command(scan_t *scan)
 static void take_further_units(scan_t *scan)
 {
     if (scan->session->tracking.is_on &&
-        (!cake__route_accepts_transactions(scan) ||
-         !cake__store_understands(scan->session->context->store, CAKE__FEATURE_PIPELINES)))
+        !cake__store_understands(scan->session->context->store, CAKE__FEATURE_PIPELINES))
         return;
     while (scan->found.units < PIPELINE_UNITS && scan->at < PIPELINE_BYTES) {
         const size_t start = scan->at;
