@@ -30,10 +30,10 @@
 
 #define WINDOW_CALLS           (2 * REQUEST_CALLS) /* A window with this many calls in flight is full. */
 #define WINDOW_BYTES           (3 * (uint64_t)CAKE__GROUP_BATCH_BYTES) /* A stream carries more in one round trip. */
-#define WINDOW_REQUESTS        16u /* A window gets at most this many requests in each round trip. */
-#define SHORTEST_TRIP_REQUESTS 3u  /* At the shortest round trip that opens a window, it gets this many requests. */
-#define TRIP_MAX_MS            250u /* The first heartbeats after a partition report its whole duration as the round trip. */
-#define RESEND_TRIPS           4u /* A window waits this many round trips longer than RESEND_MS. */
+#define WINDOW_REQUESTS        16u  /* A window gets at most this many requests in each round trip. */
+#define SHORTEST_TRIP_REQUESTS 3u   /* At the shortest round trip that opens a window, it gets this many requests. */
+#define TRIP_MAX_MS            250u /* A heartbeat that has waited in a partition reports a far longer round trip. */
+#define RESEND_TRIPS           4u   /* A window waits this many round trips longer than RESEND_MS. */
 
 /* The last item may cross the size of a batch, and the length of each item needs at most 4 bytes. */
 _Static_assert(CAKE__GROUP_BATCH_BYTES + CAKE_GROUP_DATA_MAX + 4 * REQUEST_CALLS <= CAKE__GROUP_ITEMS_MAX,
