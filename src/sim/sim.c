@@ -134,6 +134,8 @@ static int make_world(cake__trial_t *trial)
                                      .latency_max_ns = trial->plan.latency_max_ns,
                                      .clock_offset_max_ms = trial->plan.clock_offset_ms,
                                      .clock_drift_max_ppm = trial->plan.clock_drift_ppm};
+    if (trial->groups != NULL && trial->groups->has_eager_windows && cake__has_group_workload(trial))
+        options.stream_buffer_bytes = 4u << 20; /* Several chunks of a snapshot then arrive together. */
     if (trial->options.has_log && trial->options.trace != NULL) {
         trial->log = cake__trace_log(trial);
         options.log = &trial->log;
