@@ -247,14 +247,22 @@ static void announce_outcome(cake__group_replica_t *replica, const cake__group_r
                                                              request->generation, outcome->results, 0});
 }
 
-/* Returns whether a later committed entry replaces all results in the session of this entry's node. */
-static bool is_superseded(const cake__group_replica_t *replica, uint64_t index, uint16_t node_id)
+/* Returns whether a later committed entry removes the results of this one from the session of its node. */
+static bool is_superseded(const cake__group_replica_t *replica, uint64_t index, const cake__group_request_t *request)
 {
     cake__group_request_t later;
+    cake__group_outcome_t outcome;
     uint64_t time_ms;
+    if (!cake__group_outcome_decode(request->items, &outcome))
+        return false;
+    cake__reader_t results = cake__reader(outcome.results.data, outcome.results.len);
+    const uint64_t end = request->sequence + cake__group_skip_results(&results, UINT64_MAX);
     for (const uint64_t last = cake__min_u64(replica->raft.commit, index + SUCCESSORS); index < last;) {
-        if (cake__group_entry_decode(cake__raft_log_at(&replica->raft.log, ++index), &later, &time_ms) &&
-            later.node_id == node_id && later.previous_sequence >> CAKE__KEPT_RESULTS_SHIFT == 0)
+        if (!cake__group_entry_decode(cake__raft_log_at(&replica->raft.log, ++index), &later, &time_ms) ||
+            later.node_id != request->node_id)
+            continue;
+        const uint64_t kept = later.previous_sequence >> CAKE__KEPT_RESULTS_SHIFT;
+        if (kept == 0 || later.sequence - kept >= end)
             return true;
     }
     return false;
@@ -271,7 +279,7 @@ static bool has_references(const cake__group_request_t *request)
  * results that no client awaits anymore. */
 static bool may_omit_results(const cake__group_replica_t *replica, uint64_t index, const cake__group_request_t *request)
 {
-    return index < replica->raft.commit && has_references(request) && is_superseded(replica, index, request->node_id);
+    return index < replica->raft.commit && has_references(request) && is_superseded(replica, index, request);
 }
 
 /* The node that has executed a request has its effects already. */
@@ -406,7 +414,7 @@ static bool copies_values(const cake__group_replica_t *replica, uint64_t index)
     uint64_t time_ms;
     return index > replica->speculation->index &&
            cake__group_entry_decode(cake__raft_log_at(&replica->raft.log, index), &request, &time_ms) &&
-           has_references(&request) && !is_superseded(replica, index, request.node_id);
+           has_references(&request) && !is_superseded(replica, index, &request);
 }
 
 /* Returns the index up to which the machine may apply the log now. A leader's state has its own effects already. */

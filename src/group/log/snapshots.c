@@ -332,7 +332,8 @@ cake__raft_set_t cake__replica_await_snapshot(cake__group_replica_t *replica)
     if (progress->flow != CAKE__RAFT_PROBING || progress->next > raft->snapshot.index + 1 ||
         cake__raft_config_is_voter(&raft->config, raft->config.members[last].id) ||
         raft->snapshot.index >= raft->config_index || !is_snapshot_cheaper(replica) || replica->failure != 0 ||
-        replica->snapshot_ns != 0 || cake__repair_holds_snapshot(replica))
+        replica->snapshot_ns != 0 || cake__repair_holds_snapshot(replica) ||
+        replica->speculation->hold_ns > replica->group->groups->now_ns)
         return 0;
     replica->is_snapshot_due |= replica->applied >= raft->config_index;
     return cake__raft_bit(last);

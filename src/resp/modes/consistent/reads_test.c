@@ -147,6 +147,41 @@ static void a_replica_that_catches_up_keeps_the_latest_result_of_each_node(void 
     test_close(&site.test);
 }
 
+/* The three calls share a window, and node 3 applies their entries late. No reply of the first leader arrives. */
+static void a_replica_that_catches_up_keeps_the_values_of_an_open_window(void **state)
+{
+    static const char *const commands[] = {"STRLEN page\r\n", "GETDEL page\r\n", "INCR visits\r\n"};
+    static const char *const replies[] = {":100000\r\n", PAGE_REPLY, ":1\r\n"};
+    site_t site = {0};
+    pipeline_t pipelines[3];
+    cake_post_t posts[3];
+    open_with_page(&site);
+    cluster_t *cluster = &site.test.voting.cluster;
+    cake__world_slow_link(cluster->world, 2, 1, 20 * CAKE_NS_PER_MS);
+    wait_ms(&site.test, 5000);
+    cake__group_replica_t *late = redis_group_on(&site, 3)->replica;
+    const uint64_t last = late->raft.log.last;
+    late->phase = CAKE__MACHINE_BUSY;
+    late->phase_ns = CAKE_NEVER;
+    cake__world_cut(cluster->world, 1, 2, true);
+    for (size_t i = 0; i < CAKE_COUNT_OF(pipelines); i++) {
+        pipelines[i] = (pipeline_t){server_on(&site, 2), {.protocol = 2, .body = S(commands[i])}};
+        posts[i] = (cake_post_t){.fn = submit_pipeline, .arg = &pipelines[i]};
+        pipelines[i].server->store->env->ops->post(pipelines[i].server->store->env, &posts[i]);
+        wait_ms(&site.test, 5);
+    }
+    wait_ms(&site.test, 50);
+    assert_int_equal(late->raft.commit, last + 2);
+    late->phase = CAKE__MACHINE_IDLE;
+    cluster_cut_off(cluster, 1, true);
+    for (size_t i = 0; i < CAKE_COUNT_OF(pipelines); i++) {
+        while (!pipelines[i].is_done)
+            wait_ms(&site.test, 1);
+        assert_string_equal(pipelines[i].reply, replies[i]);
+    }
+    test_close(&site.test);
+}
+
 static void a_value_that_the_request_has_changed_is_logged(void **state)
 {
     static const char *const commands[] = {"SETRANGE page 0 new\r\nGETDEL page\r\n",
@@ -198,6 +233,7 @@ int main(void)
         cmocka_unit_test(a_pipeline_ends_between_large_reads_and_a_write),
         cmocka_unit_test(the_next_leader_replies_with_a_value_that_the_log_has_left_out),
         cmocka_unit_test(a_replica_that_catches_up_keeps_the_latest_result_of_each_node),
+        cmocka_unit_test(a_replica_that_catches_up_keeps_the_values_of_an_open_window),
         cmocka_unit_test(a_value_that_the_request_has_changed_is_logged),
         cmocka_unit_test(an_error_in_place_of_a_value_is_logged_as_it_is),
         cmocka_unit_test(a_replica_that_lacks_a_value_stores_an_uncertain_result),
