@@ -1,4 +1,5 @@
 /* These tests send pipelines to a database with three shards, and count their log entries and round trips. */
+#include "resp/server/scene_test.h"
 #include "group/replica.h"
 #include "node/features.h"
 #include "resp/modes/consistent/routes_test.h"
@@ -469,6 +470,46 @@ static void a_follower_does_not_read_a_locked_key(void **state)
     test_close(&site.test);
 }
 
+/* The source of a transfer runs DUMP without a user. */
+static void a_pipelined_command_on_several_shards_needs_its_rights(void **state)
+{
+    site_t site;
+    client_t client;
+    char commands[256];
+    open_shards(&site);
+    const test_key_t secret = key_on(&site, 2, 1), own = key_on(&site, 3, 0);
+    client_open(&client, &site.test.voting.cluster, 1);
+    (void)snprintf(commands, sizeof commands, "SET %s secret\r\nACL SETUSER reader on >p ~0.* +get\r\nAUTH reader p",
+                   secret.text);
+    assert_answer(&client, commands, OK OK OK);
+    (void)snprintf(commands, sizeof commands, "GET %s\r\nCOPY %s %s\r\nGET %s\r\n", own.text, secret.text, own.text,
+                   own.text);
+    say(&client, commands);
+    assert_heard(&client, NIL "-NOPERM User reader has no permissions to run the 'copy' command\r\n" NIL);
+    client_close(&client);
+    test_close(&site.test);
+}
+
+static void the_units_of_a_bundle_stop_at_maxmemory(void **state)
+{
+    site_t site;
+    client_t client;
+    open_shards(&site);
+    client_open(&client, &site.test.voting.cluster, 1);
+    assert_answer(&client, "CONFIG SET maxmemory 600000", OK);
+    wait_ms(&site.test, 3000);
+    test_pipeline_t *pipeline = new_pipeline(&site);
+    for (unsigned i = 0; i < 20; i++) {
+        queue_command(pipeline, "MSET %s 1 %s 1", key_on(&site, 2, i).text, key_on(&site, 3, i).text);
+        queue_command(pipeline, "SETRANGE %s 100000 1", key_on(&site, 2, i).text);
+    }
+    (void)finish_pipeline(&site, pipeline);
+    assert_non_null(strstr(pipeline->replies, "OOM"));
+    free_pipeline(pipeline);
+    client_close(&client);
+    test_close(&site.test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -492,6 +533,8 @@ int main(void)
         cmocka_unit_test(a_bundled_write_on_one_slot_is_applied_before_its_reply),
         cmocka_unit_test(a_bundle_with_an_unknown_outcome_is_not_sent_again),
         cmocka_unit_test(the_local_replicas_of_distant_shards_answer_reads_in_one_round_trip),
+        cmocka_unit_test(a_pipelined_command_on_several_shards_needs_its_rights),
+        cmocka_unit_test(the_units_of_a_bundle_stop_at_maxmemory),
         cmocka_unit_test(a_follower_does_not_read_a_locked_key),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));

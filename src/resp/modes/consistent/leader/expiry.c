@@ -150,6 +150,12 @@ void cake__runner_limit_conversion(cake__runner_t *runner)
     txn->problem = "the keys exceed maxmemory; run datacake config set maxmemory SIZE, or raise --redis-maxmemory";
 }
 
+bool cake__runner_is_full(const cake__runner_t *runner)
+{
+    return runner->status.settings[CAKE__SETTING_POLICY] == NO_EVICTION &&
+           is_over_limit(runner, runner->direct.dataset);
+}
+
 bool cake__runner_evict(cake__runner_t *runner)
 {
     const uint64_t policy = runner->status.settings[CAKE__SETTING_POLICY];

@@ -420,12 +420,14 @@ bool cake__guard_is_veto(const cake__runner_t *runner, cake_slice_t reply)
     return (flags & CAKE__ZERO_VETOES) != 0 && reply.len > 1 && bytes[0] == ':' && bytes[1] == '0';
 }
 
-/* A command that is rejected within a transaction has another error than on its own, and its other shards commit. */
+/* A command that is rejected within a transaction has another error than on its own, and its other shards commit. The
+ * later commands of a transaction would also escape maxmemory. */
 static bool exceeds_limits(const cake__runner_t *runner)
 {
     const cake__invocation_t *invocation = &runner->shard_state.invocation;
     return ((invocation->envelope.flags & CAKE__SHORT_REPLY) != 0 && runner->session.out.len > CAKE__SHORT_REPLY_MAX) ||
-           ((invocation->envelope.flags & CAKE__BUNDLE) != 0 && invocation->unadmitted != 0);
+           ((invocation->envelope.flags & CAKE__BUNDLE) != 0 &&
+            (invocation->unadmitted != 0 || (cake__runner_has_written(runner) && cake__runner_is_full(runner))));
 }
 
 int cake__guard_end_unit(cake__runner_t *runner, bool is_vetoed)

@@ -20,6 +20,7 @@
 #define TRACES_MAX     (16u << 20)  /* Further nested commands of an item are not reported. */
 /* An item that has written ends after this many bytes of replies, because the rest of its pipeline costs a sync. */
 #define MIXED_REPLIES_MAX (2 * CAKE__UNREAD_MAX)
+#define LOCKS_BYTES       (256u << 10)
 #define SHARDED_PROBLEM                                                                                                \
     "the database is sharded, so the command has not run; upgrade this node to version 0.4.0 or later"
 #define SMALL_GROWTH  (64u << 10)
@@ -658,12 +659,17 @@ static bool run_item(cake__runner_t *runner, const cake__execution_t *execution,
     return has_run;
 }
 
-/* A follower's dataset changes between its reads, but the shard state depends only on the hidden database. */
-static void keep_shard_state(cake__runner_t *runner)
+/* A follower's dataset changes between its reads, but the shard state depends only on the hidden database. Returns false
+ * if the state would have to load the locks of large transactions, which no budget limits. */
+static bool keep_shard_state(cake__runner_t *runner)
 {
     const cake__dataset_t *dataset = runner->direct.dataset;
-    if (runner->meta_checksum == dataset->dbs[CAKE__DATASET_META]->checksum)
+    if (runner->meta_checksum == dataset->dbs[CAKE__DATASET_META]->checksum) {
         runner->shard_state.version = dataset->version;
+        return true;
+    }
+    return dataset->dbs[CAKE__DATASET_META]->bytes <= LOCKS_BYTES ||
+           cake__records_count(dataset, CAKE__PREPARED_RECORDS) == 0;
 }
 
 cake__execution_outcome_t cake__runner_execute(cake__runner_t *runner, const cake__execution_t *execution)
@@ -671,8 +677,8 @@ cake__execution_outcome_t cake__runner_execute(cake__runner_t *runner, const cak
     cake__item_t item;
     if (execution->is_first)
         begin_request(runner, execution);
-    if (execution->is_first && execution->is_on_replica)
-        keep_shard_state(runner);
+    if (execution->is_first && execution->is_on_replica && !keep_shard_state(runner))
+        return CAKE__POSTPONED;
     if (execution->is_first || !runner->shard_state.is_valid)
         cake__shard_state_enter(runner, execution->term);
     runner->meta_checksum = runner->direct.dataset->dbs[CAKE__DATASET_META]->checksum;

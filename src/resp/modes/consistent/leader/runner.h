@@ -235,6 +235,8 @@ void cake__runner_expire(cake__runner_t *runner);
 /* Runs units of expiry until nothing is due, or until one fails. Returns false if the effects of the request reach
  * `most_bytes` before that. */
 bool cake__runner_expire_all(cake__runner_t *runner, size_t most_bytes);
+/* Returns whether the dataset is over its limit, and the policy evicts no keys. */
+bool cake__runner_is_full(const cake__runner_t *runner);
 /* Evicts some keys if the dataset is over its limit. Returns false if it stays so, and nothing can be evicted.
  * The evictions may fill the log entry. */
 bool cake__runner_evict(cake__runner_t *runner);

@@ -92,6 +92,15 @@ static bool is_named(const cake__command_t *command, const char *name)
     return strcmp(command->name, name) == 0;
 }
 
+static bool has_rights(scan_t *scan)
+{
+    const cake__resp_request_t *request = &scan->request;
+    return cake__has_all_rights(scan->session) ||
+           (cake__arity_fits(scan->command, scan->argc) &&
+            (request->argc > 0 || parse_command(scan, scan->bytes) > 0) &&
+            cake__would_have_rights(scan->session, request->argv, request->argc));
+}
+
 /* Returns whether the session would accept the command that was read last. */
 static bool passes_checks(scan_t *scan)
 {
@@ -110,7 +119,7 @@ static bool passes_checks(scan_t *scan)
     const bool has_subcommand = cake__subcommand_check(&call);
     scan->session->access.is_probing = false;
     call.caller->subcommand = subcommand;
-    return has_subcommand && cake__would_have_rights(scan->session, request->argv, request->argc) &&
+    return has_subcommand && has_rights(scan) &&
            (!scan->is_sharded ||
             cake__sharding_rejection(scan->command, request->argv, request->argc, CAKE__IN_TRANSACTION) == NULL);
 }
@@ -280,7 +289,8 @@ static void take_further_units(scan_t *scan)
         if (!read_command(scan))
             return;
         if (runs_on_leader(scan->command)) {
-            if (!take_command(scan, start))
+            /* A route may divide or rewrite the command, so that no leader could check its rights. */
+            if ((scan->is_sharded && !has_rights(scan)) || !take_command(scan, start))
                 return;
         } else if (is_named(scan->command, "multi")) {
             if (!take_transaction(scan, start))
