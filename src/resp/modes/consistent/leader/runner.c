@@ -659,8 +659,8 @@ static bool run_item(cake__runner_t *runner, const cake__execution_t *execution,
     return has_run;
 }
 
-/* A follower's dataset changes between its reads, but the shard state depends only on the hidden database. Returns false
- * if the state would have to load the locks of large transactions, which no budget limits. */
+/* A follower's dataset changes between its reads, but the shard state depends only on the hidden database. Returns
+ * false if the state would have to load the locks of large transactions, which no budget limits. */
 static bool keep_shard_state(cake__runner_t *runner)
 {
     const cake__dataset_t *dataset = runner->direct.dataset;

@@ -16,7 +16,7 @@ typedef enum {
     REACHES_ALL,  /* The command needs a route of its own. */
 } reach_t;
 
-/* The client's node has checked only the first command of a pipeline. A user without EVAL must not add scripts. */
+/* A user without EVAL must not add scripts. */
 void cake__route_spread_script(cake__routing_t *route, const cake__command_t *command)
 {
     const cake__resp_request_t *request = &route->request;
