@@ -191,6 +191,7 @@ static const suite_case_t suite_cases[] = {
     {"a stream without a buffer reads nothing and loses nothing", suite_no_buffer},
     {"a stream shut in one direction carries the other", suite_shutdown},
     {"the end of a stream comes behind the bytes that had no buffer", suite_end_behind_bytes},
+    {"a stream can be closed while it asks for a buffer", suite_close_in_on_buffer},
     {"closing ends a write under way without on_written", suite_close_while_writing},
     {"writing to a peer that is gone is an error", suite_peer_gone},
     {"closing a stream with unread bytes resets it", suite_close_unread},

@@ -457,6 +457,32 @@ static void suite_end_behind_bytes(cake_env_t *env)
     (void)suite_sip_until(env, peer_close); /* with TLS that is no goodbye, but an error */
 }
 
+static void close_on_buffer(void *arg, void **data, size_t *size)
+{
+    *size = 0;
+    (void)peer_close(arg);
+}
+
+static const cake_stream_handlers_t closing_handlers = {peer_on_connect, close_on_buffer, peer_on_read, peer_on_written,
+                                                        peer_on_closed};
+
+/* A reader that has no memory for a buffer closes its stream. */
+static void suite_close_in_on_buffer(cake_env_t *env)
+{
+    peer_t *server = peer_new(env, &peer_handlers), *client = peer_new(env, &closing_handlers);
+    peers_connect(server, client);
+    cake__run_on_loop(env, peer_write_last, server);
+    latch_wait(&server->written);
+    latch_wait(&client->closed);
+    CAKE_ASSERT(client->received == 0 && !client->is_over);
+    cake__run_on_loop(env, peer_close, server);
+    latch_wait(&server->closed);
+    peer_free(client);
+    latch_init(&server->written, env);
+    peer_unlisten(server);
+    peer_free(server);
+}
+
 /* Nobody reads, so the second write does not end. After close only on_closed comes, and then the buffer may be
  * reused. */
 static int suite_write_much(void *arg)

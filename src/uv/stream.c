@@ -50,8 +50,10 @@ static void give_buffer(uv_handle_t *handle, size_t suggested_size, uv_buf_t *bu
         return;
     }
     stream->was_asked = stream->is_paused;
+    stream->is_in_on_buffer = true;
     if (!stream->is_paused)
         stream->handlers.on_buffer(stream->arg, &data, &size);
+    stream->is_in_on_buffer = false;
     *buf = uv_buf_init(data, (unsigned)(size < INT32_MAX ? size : INT32_MAX));
     if (stream->is_closing || size == 0) {
         *buf = uv_buf_init(NULL, 0); /* got_bytes will hear UV_ENOBUFS */
@@ -71,6 +73,8 @@ static void got_bytes(uv_stream_t *handle, ssize_t count, const uv_buf_t *buf)
         cake__secure_got(stream, buf->base, count);
         return;
     }
+    if (stream->is_closing)
+        cake__uv_close_now(stream);
     if (stream->is_closing || count == 0)
         return;
     if (count > 0) {
@@ -310,6 +314,8 @@ void cake__uv_stream_close(cake_stream_t *stream)
     }
     cake__list_remove(&stream->connect_failed.node);
     cake__list_remove(&stream->written.node);
+    if (stream->is_in_on_buffer) /* uv_close would clear the callback that libuv calls next, so got_bytes closes it. */
+        return;
     if (stream->secure == NULL || !cake__secure_lingers(stream))
         cake__uv_close_now(stream);
 }

@@ -21,6 +21,7 @@ struct cake_stream {
     cake_addr_t peer;
     cake__secure_t *secure; /* NULL: the bytes are the application's as they are */
     bool is_started, is_connected, is_writing, is_paused, is_read_over, is_shut, is_closing;
+    bool is_in_on_buffer;
     bool was_asked; /* for a buffer while it is paused */
     bool is_proxy;  /* An I/O thread has the socket, so the members of libuv are unused. See offload.c. */
 };
