@@ -112,7 +112,7 @@ static void several_chunks_share_a_long_round_trip(void **state)
     test_close(&scene.test);
 }
 
-/* A further chunk would delay the records of the other groups by two more seconds. */
+/* A second snapshot chunk in flight would delay the other groups on this link by two more seconds. */
 static void a_slow_link_carries_one_chunk_at_a_time(void **state)
 {
     scene_t scene = {0};

@@ -39,7 +39,7 @@ static bool is_replica(const cake__cluster_map_t *map, const cake__cluster_node_
 /* A view is the map as CLUSTER SLOTS and CLUSTER SHARDS show it to one client. */
 typedef struct {
     const cake__cluster_map_t *map;
-    bool has_members; /* The members of a primary's shards appear as its replicas. */
+    bool has_members; /* The other members of a shard's Raft group are listed as replicas of its primary. */
 } view_t;
 
 static view_t current_view(const cake__resp_call_t *call)

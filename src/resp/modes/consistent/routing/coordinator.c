@@ -187,7 +187,7 @@ static void run_parts(cake__routing_t *route)
     }
 }
 
-/* The versions must stay fixed once the first part is sent, so that all of them precede all reads. */
+/* Records the last known version of every shard before it sends any read, so that no version is newer than a read. */
 static void start_reading(cake__routing_t *route)
 {
     CAKE__PARTS_FOR_EACH(part, route)

@@ -227,7 +227,7 @@ static cake__routing_t *new_child(cake__routing_t *route, const cake__routed_uni
     return child;
 }
 
-/* Only the next reply may have any size, because the caller takes that reply before further units run. */
+/* Only the reply that the client receives next has no size limit, because later replies wait in memory. */
 static void send_alone(cake__routing_t *route, cake__routed_unit_t *unit)
 {
     const cake__item_t item = cake__pipeline_item_of(route, unit);

@@ -384,7 +384,8 @@ static void on_item_verdict(int err, const cake__shard_verdict_t *verdict, void 
             note_error(part, CAKE_ENOTENOUGHNODES);
         else if (verdict->refusal == CAKE__ACCEPTED || part->result.replies.len > 0)
             cake__part_note_reply(part, verdict->number);
-        if (part->err == 0) /* The number of the verdict omits the own effects of a caching client. */
+        /* A client with CLIENT TRACKING must also wait for the invalidations that its own writes cause. */
+        if (part->err == 0)
             part->last_number = cake__max_u64(part->last_number, cake__item_result_own_number(&part->result));
     }
     cake__route_resume(part->route);
