@@ -232,6 +232,7 @@ static void seeds_of_whole_runs_that_once_failed_pass(void **state)
         {39100140, "the checker expected a node to know all versions at the start of the cluster"},
         {39302444, "the checker did not notice that a duplicate node had acknowledged a write"},
         {42005222, "the checker waited for compactions that cannot run in a cluster of two versions"},
+        {85573338, "the checker counted a replica that it had stopped, and that the other nodes had then removed"},
     };
     for (size_t i = 0; i < sizeof found / sizeof found[0]; i += CAKE_TEST_PART) {
         cake_sim_options_t options = CAKE_SIM_OPTIONS_INIT;

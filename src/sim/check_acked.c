@@ -66,6 +66,12 @@ bool cake__disk_has(const cake__trial_node_t *node, const cake__op_t *op)
     return true;
 }
 
+/* The last checker stops a node. The other nodes may then remove that node, after which it is no longer a replica. */
+static bool may_be_removed_at_end(const cake__trial_node_t *node)
+{
+    return node->trial->is_last_round && node->trial->plan.forget_after_ms != 0 && node->state != CAKE__IS_UP;
+}
+
 /* How many disks of a data centre (or of all) have the write. *of: how many replicas there are. */
 static uint32_t count_holders(const cake__trial_t *trial, const cake__op_t *op, uint32_t center, uint32_t *of)
 {
@@ -75,7 +81,7 @@ static uint32_t count_holders(const cake__trial_t *trial, const cake__op_t *op, 
         const cake__trial_node_t *node = trial->nodes[i];
         if (center != EVERYWHERE && node->center != center)
             continue;
-        *of += i < replicas(trial);
+        *of += i < replicas(trial) && !may_be_removed_at_end(node);
         count += cake__disk_has(node, op);
     }
     if (trial->shards != NULL)
