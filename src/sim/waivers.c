@@ -65,11 +65,16 @@ bool cake__may_be_overloaded(const cake__trial_t *trial)
            plan->timeout_ms * CAKE_NS_PER_MS <= 32 * plan->latency_max_ns;
 }
 
+bool cake__lacks_first_voters(const cake__trial_t *trial)
+{
+    return trial->registers != NULL && trial->registers->acceptors.count == 0;
+}
+
 /* Empty nodes that miss a seed wait for an existing cluster before they create one. That wait can outlast the fault. */
 static bool is_before_first_voters(const cake__trial_t *trial, uint64_t sent_ns)
 {
-    const cake__acceptors_t *acceptors = trial->registers != NULL ? &trial->registers->acceptors : NULL;
-    return acceptors != NULL && (acceptors->count == 0 || sent_ns < acceptors->formed_ns + CAKE__RECOVERY_NS);
+    return cake__lacks_first_voters(trial) ||
+           (trial->registers != NULL && sent_ns < trial->registers->acceptors.formed_ns + CAKE__RECOVERY_NS);
 }
 
 bool cake__excuse_unavailable(const cake__trial_t *trial, uint64_t sent_ns)

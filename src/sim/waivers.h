@@ -45,6 +45,9 @@ bool cake__may_be_overloaded(const cake__trial_t *trial);
 /* Returns whether any fault has happened since the first start of the nodes. */
 bool cake__has_had_any_fault(const cake__trial_t *trial);
 
+/* Returns whether the run has registers, and no node has learned their first voters yet. */
+bool cake__lacks_first_voters(const cake__trial_t *trial);
+
 /* Returns whether an operator has removed a node, or whether the nodes may have removed a silent node. */
 bool cake__may_have_removed_node(const cake__trial_t *trial);
 

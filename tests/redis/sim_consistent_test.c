@@ -54,6 +54,12 @@ static void requests_are_serializable_under_all_faults(void **state)
         (void)run_seed(seed, "all,alloc", 0);
 }
 
+/* The only node cannot store its first voters, restarts, and then waits for an existing cluster. */
+static void the_checker_waits_for_a_late_first_start(void **state)
+{
+    (void)run_seed(902129, "all,alloc", 0);
+}
+
 static void a_run_is_deterministic(void **state)
 {
     assert_int_equal(run_seed(5, "all,alloc", 0), run_seed(5, "all,alloc", 0));
@@ -71,6 +77,7 @@ int main(void)
         cmocka_unit_test(requests_are_serializable_without_faults),
         cmocka_unit_test(requests_are_serializable_across_failovers),
         cmocka_unit_test(requests_are_serializable_under_all_faults),
+        cmocka_unit_test(the_checker_waits_for_a_late_first_start),
         cmocka_unit_test(a_run_is_deterministic),
         cmocka_unit_test(sharded_requests_are_serializable_under_all_faults),
     };

@@ -7,6 +7,7 @@
 
 #include <stdio.h>
 
+#define FIRST_VOTERS_NS         (30 * CAKE__SECOND_NS)
 #define POLL_NS                 (CAKE__SECOND_NS / 2)
 #define ENTRY_DIVISOR           2048u                 /* A log entry then has at most 223 KiB. */
 #define SMALL_ENTRY_STEPS_MAX   400u                  /* The replies of a longer run could fill such an entry. */
@@ -258,10 +259,19 @@ static void require_progress(cake__consistent_run_t *run)
         cake__require_success(run, run->trial->nodes[i], transaction);
 }
 
+/* A node that has restarted before it could store its first voters waits for an existing cluster. That wait lasts for
+ * half of the registers' patience (registers.h), and can outlast the recovery from the faults. */
+static void await_first_voters(const cake__trial_t *trial)
+{
+    for (uint64_t ns = 0; cake__lacks_first_voters(trial) && ns < FIRST_VOTERS_NS; ns += POLL_NS)
+        cake__world_run_for(trial->world, POLL_NS);
+}
+
 /* Returns NULL after reporting a violation. The first pause lets the last messages reach the subscribers. */
 static const cake__dataset_t *await_agreement(cake__consistent_run_t *run)
 {
     const cake__dataset_t *dataset = NULL;
+    await_first_voters(run->trial);
     for (uint64_t waited_ns = 0; dataset == NULL && waited_ns < CAKE__RECOVERY_NS; waited_ns += 2 * POLL_NS) {
         cake__world_run_for(run->trial->world, 2 * POLL_NS);
         cake__check_datasets(run);
