@@ -421,6 +421,16 @@ static int sip_all(void *arg)
     return peer_resume(arg);
 }
 
+/* The client has already closed its stream, and the server is closing its own. */
+static void peers_free_closed(peer_t *server, peer_t *client)
+{
+    latch_wait(&server->closed);
+    peer_free(client);
+    latch_init(&server->written, server->env);
+    peer_unlisten(server);
+    peer_free(server);
+}
+
 /* Both sides have sent their ends, so the system says that the connection is over while bytes are still to be read. */
 static int suite_sip_until(cake_env_t *env, cake__loop_fn end)
 {
@@ -443,11 +453,7 @@ static int suite_sip_until(cake_env_t *env, cake__loop_fn end)
     latch_wait(&client->closed);
     if (end != peer_close)
         cake__run_on_loop(env, peer_close, server);
-    latch_wait(&server->closed);
-    peer_free(client);
-    latch_init(&server->written, env);
-    peer_unlisten(server);
-    peer_free(server);
+    peers_free_closed(server, client);
     return err;
 }
 
@@ -476,11 +482,7 @@ static void suite_close_in_on_buffer(cake_env_t *env)
     latch_wait(&client->closed);
     CAKE_ASSERT(client->received == 0 && !client->is_over);
     cake__run_on_loop(env, peer_close, server);
-    latch_wait(&server->closed);
-    peer_free(client);
-    latch_init(&server->written, env);
-    peer_unlisten(server);
-    peer_free(server);
+    peers_free_closed(server, client);
 }
 
 /* Nobody reads, so the second write does not end. After close only on_closed comes, and then the buffer may be
