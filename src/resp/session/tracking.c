@@ -7,11 +7,14 @@
 #define NO_NAME      cake__slice("", 0)
 #define PREFIXES_MAX 1024u /* A session tracks at most this many prefixes. */
 
+bool cake__tracking_applies(const cake__tracking_t *tracking, bool has_caching_flag)
+{
+    return tracking->is_on && (tracking->opts_in ? has_caching_flag : !tracking->opts_out || !has_caching_flag);
+}
+
 bool cake__will_cache(const cake__session_t *session)
 {
-    const cake__tracking_t *tracking = &session->tracking;
-    return tracking->is_on && (tracking->opts_in ? session->state.has_caching_flag
-                                                 : !tracking->opts_out || !session->state.has_caching_flag);
+    return cake__tracking_applies(&session->tracking, session->state.has_caching_flag);
 }
 
 void cake__track(cake__resp_call_t *call)

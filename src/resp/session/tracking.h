@@ -14,6 +14,8 @@
 
 /* Returns whether the client will cache what its next command reads. */
 bool cake__will_cache(const cake__session_t *session);
+/* Returns whether a read is cached. has_caching_flag says whether CLIENT CACHING precedes that read. */
+bool cake__tracking_applies(const cake__tracking_t *tracking, bool has_caching_flag);
 void cake__track(cake__resp_call_t *call); /* Call this before the command runs. */
 void cake__tracking_end(cake__session_t *session);
 

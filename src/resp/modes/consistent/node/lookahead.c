@@ -4,6 +4,7 @@
 #include "resp/modes/consistent/node/forward.h"
 #include "resp/session/multi.h"
 #include "resp/session/rights.h"
+#include "resp/session/tracking.h"
 #include "store/frontend.h"
 
 #define PIPELINE_UNITS 1024u
@@ -176,8 +177,7 @@ static void add_command(const cake__session_t *session, const cake__command_t *c
 static bool will_cache(const scan_t *scan)
 {
     const cake__tracking_t *tracking = &scan->session->tracking;
-    return tracking->is_on && !tracking->is_broadcast &&
-           (tracking->opts_in ? scan->has_caching_flag : !tracking->opts_out || !scan->has_caching_flag);
+    return !tracking->is_broadcast && cake__tracking_applies(tracking, scan->has_caching_flag);
 }
 
 /* Adds the unit that begins at `start`, and ends with the command that was read last. */

@@ -1,6 +1,7 @@
 /* These tests check that a mixed pipeline needs one log entry, and has the replies of its single commands.
  * ctest: no-tsan: the simulated cluster has no threads */
 #include "resp/server/scene_test.h"
+#include "node/features.h"
 #include "resp/modes/consistent/site_test.h"
 
 #define REPEATS       20
@@ -169,6 +170,15 @@ static void the_commands_of_a_caching_client_share_an_entry(void **state)
     assert_heard(&mixed->client, INVALIDATE("c"));
 }
 
+/* An older leader would not report whether an item with cached reads has effects. */
+static void a_caching_client_sends_single_commands_to_an_older_cluster(void **state)
+{
+    mixed_t *mixed = *state;
+    track(mixed, "CLIENT TRACKING ON");
+    server_on(&mixed->site, 2)->store->node->version.features &= ~(UINT64_C(1) << CAKE__FEATURE_PIPELINES);
+    assert_int_equal(repeat(mixed, "SET a 1\r\nEXISTS b\r\n", OK ":0\r\n"), REPEATS);
+}
+
 /* Node 2 receives the reply long before it applies the write. */
 static void a_write_beside_a_cached_read_is_acknowledged_with_its_invalidation(void **state)
 {
@@ -222,6 +232,7 @@ int main(void)
         MIXED(a_pop_after_a_transaction_leaves_the_element_to_a_blocked_client),
         MIXED(client_unblock_ignores_a_blocking_command_in_a_transaction),
         MIXED(the_commands_of_a_caching_client_share_an_entry),
+        MIXED(a_caching_client_sends_single_commands_to_an_older_cluster),
         MIXED(a_write_beside_a_cached_read_is_acknowledged_with_its_invalidation),
         MIXED(a_ping_follows_the_invalidations_of_its_item),
         MIXED(a_key_that_is_read_before_a_blocked_command_is_tracked),
