@@ -166,7 +166,8 @@ static void describe(cake__buf_t *text, const cake__resp_client_t *client, uint6
     const size_t *counts = client->session.interests.counts;
     const char *part = client->session.caller.subcommand == NULL ? NULL : client->session.caller.subcommand->name;
     size_t argv_bytes = client->session.request.capacity * sizeof(cake_slice_t);
-    size_t out_bytes = client->session.out.capacity + client->connection.sent.capacity;
+    size_t out_bytes =
+        client->session.out.capacity + client->connection.sent.capacity + client->connection.pending_bytes;
     cake__session_format_address(&client->session, &client->session.peer, addr);
     cake__session_format_address(&client->session, cake__local_addr(&client->session), own_addr);
     format_flags(client, flags);

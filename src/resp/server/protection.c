@@ -116,15 +116,24 @@ static cake__resp_client_t *largest_client(cake__resp_client_t *largest)
     return largest;
 }
 
+static size_t count_pending_replies(const cake__session_t *session)
+{
+    size_t bytes = 0;
+    for (const cake__mode_t *const *mode = session->context->modes; *mode != NULL; mode++)
+        bytes += (*mode)->reply_bytes == NULL ? 0 : (*mode)->reply_bytes(session);
+    return bytes;
+}
+
 /* The largest client does not count, so that one command or reply of the maximum size fits under any limit. */
 void cake__protection_measure(cake__resp_client_t *client)
 {
     cake__protection_t *protection = &client->server->protection;
     protection->buffered -= client->connection.buffered;
+    client->connection.pending_bytes = count_pending_replies(&client->session);
     client->connection.buffered = client->avoids_eviction
                                       ? 0
                                       : client->session.in.len + client->session.out.len + client->connection.sent.len +
-                                            client->session.queued.len;
+                                            client->session.queued.len + client->connection.pending_bytes;
     protection->buffered += client->connection.buffered;
     cake__protection_check_output(client);
     while (protection->buffered - client->connection.buffered > protection->buffer_limit) {

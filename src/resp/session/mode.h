@@ -93,6 +93,8 @@ typedef struct cake__mode {
     bool (*prepare)(const cake__resp_call_t *call);
     /* Returns whether the session has a request in flight, and therefore takes no turn. */
     bool (*is_in_flight)(const cake__session_t *session);
+    /* Returns the size of the replies that the mode has received, but has not yet added to the session's output. */
+    size_t (*reply_bytes)(const cake__session_t *session);
     /* Releases what the mode has kept for the command that has just ended. */
     void (*finish)(cake__session_t *session);
     /* Detaches a session that is about to be freed. A request in flight continues without the session. */

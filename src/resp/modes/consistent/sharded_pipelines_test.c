@@ -3,6 +3,7 @@
 #include "group/replica.h"
 #include "node/features.h"
 #include "resp/modes/consistent/routes_test.h"
+#include "resp/modes/consistent/routing/route_parts.h"
 
 #define LOCK_ID     7u
 #define LARGE_BYTES 200000u
@@ -510,6 +511,86 @@ static void the_units_of_a_bundle_stop_at_maxmemory(void **state)
     test_close(&site.test);
 }
 
+/* Each unit has to follow the previous one, so only the first unit is sent. */
+static void the_units_of_a_pipeline_without_a_majority_fail_together(void **state)
+{
+    site_t site;
+    open_shards(&site);
+    const test_key_t a = key_on(&site, 2, 0), b = key_on(&site, 3, 0);
+    cluster_cut_off(&site.test.voting.cluster, 1, true);
+    wait_ms(&site.test, 5000);
+    test_pipeline_t *pipeline = new_pipeline(&site);
+    for (unsigned i = 0; i < 3; i++) {
+        queue_command(pipeline, "MSET %s 1 %s 1", a.text, b.text);
+        queue_command(pipeline, "RENAME %s %s", a.text, b.text);
+    }
+    assert_in_range(finish_pipeline(&site, pipeline), 10000, 12000);
+    assert_replies(&site, pipeline, "failed;failed;failed;failed;failed;failed;");
+    test_close(&site.test);
+}
+
+static int stop_reading(void *arg)
+{
+    const client_t *client = arg;
+    client->env->ops->stream_pause(client->stream);
+    return 0;
+}
+
+/* The first shard sends only a few of its large replies, so the replies of the second shard have to wait. */
+static void replies_that_wait_in_a_route_count_as_client_memory(void **state)
+{
+    enum { COUNT = 30, LARGE_COUNT = 15 };
+    site_t site;
+    client_t client;
+    char command[96];
+    open_shards(&site);
+    const test_key_t early = key_on(&site, 3, 0), large = key_on(&site, 2, 0);
+    client_open(&client, &site.test.voting.cluster, 1);
+    (void)snprintf(command, sizeof command, "SETRANGE %s 499999 x\r\nSETRANGE %s 499999 x", early.text, large.text);
+    assert_answer(&client, command, ":500000\r\n:500000\r\n");
+    assert_int_equal(cake__run_on_loop(client.env, stop_reading, &client), 0);
+    test_pipeline_t *text = new_pipeline(&site);
+    for (unsigned i = 0; i < COUNT; i++)
+        queue_command(text, "GET %s", i < LARGE_COUNT ? large.text : early.text);
+    client_send(&client, cake__buf_slice(&text->body));
+    wait_ms(&site.test, 1000);
+    const cake__resp_server_t *server = server_on(&site, 1);
+    const cake__routing_t *route = CAKE_CONTAINER_OF(server->consistent.sharding.routes.next, cake__routing_t, link);
+    const cake__resp_client_t *holder = cake__client_find(server, server->last_id);
+    assert_true(route->trail.len > CAKE__UNREAD_MAX);
+    assert_true(server->protection.buffered > route->trail.len + holder->session.out.len + holder->connection.sent.len);
+    CAKE__PARTS_FOR_EACH(part, route)
+    assert_int_equal(part->bytes.capacity, 0);
+    free_pipeline(text);
+    client_close(&client);
+    test_close(&site.test);
+}
+
+static void a_blocking_read_in_a_pipeline_waits_for_its_entry(void **state)
+{
+    site_t site;
+    client_t client, producer;
+    char commands[256];
+    open_shards(&site);
+    const test_key_t counter = key_on(&site, 2, 0), stream = key_on(&site, 3, 0);
+    client_open(&client, &site.test.voting.cluster, 1);
+    client_open(&producer, &site.test.voting.cluster, 2);
+    (void)snprintf(commands, sizeof commands, "INCR %s\r\nINCR %s\r\nXREAD BLOCK 0 STREAMS %s $\r\nINCR %s\r\n",
+                   counter.text, counter.text, stream.text, counter.text);
+    say(&client, commands);
+    wait_ms(&site.test, 1000);
+    assert_heard(&client, ":1\r\n:2\r\n");
+    (void)snprintf(commands, sizeof commands, "GET %s\r\nXADD %s 1-1 f v", counter.text, stream.text);
+    assert_answer(&producer, commands, "$1\r\n2\r\n$3\r\n1-1\r\n");
+    (void)snprintf(commands, sizeof commands,
+                   "*1\r\n*2\r\n$%zu\r\n%s\r\n*1\r\n*2\r\n$3\r\n1-1\r\n*2\r\n$1\r\nf\r\n$1\r\nv\r\n:3\r\n",
+                   strlen(stream.text), stream.text);
+    assert_heard(&client, commands);
+    client_close(&client);
+    client_close(&producer);
+    test_close(&site.test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -536,6 +617,9 @@ int main(void)
         cmocka_unit_test(a_pipelined_command_on_several_shards_needs_its_rights),
         cmocka_unit_test(the_units_of_a_bundle_stop_at_maxmemory),
         cmocka_unit_test(a_follower_does_not_read_a_locked_key),
+        cmocka_unit_test(the_units_of_a_pipeline_without_a_majority_fail_together),
+        cmocka_unit_test(replies_that_wait_in_a_route_count_as_client_memory),
+        cmocka_unit_test(a_blocking_read_in_a_pipeline_waits_for_its_entry),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -41,6 +41,14 @@ bool cake__forward_has_result(const cake__session_t *session)
     return is_in_stage(session, FORWARD_HAS_RESULT);
 }
 
+size_t cake__forward_reply_bytes(const cake__session_t *session)
+{
+    const forward_t *forward = session->consistent->forward;
+    if (forward == NULL || forward->stage == FORWARD_IDLE)
+        return 0;
+    return forward->bytes.len + (forward->route == NULL ? 0 : cake__route_early_bytes(forward->route));
+}
+
 static void free_forward(forward_t *forward)
 {
     cake__route_release(forward->route);

@@ -109,6 +109,7 @@ const cake__mode_t cake__consistent_mode = {
     .run = run,
     .prepare = cake__forward_prepare,
     .is_in_flight = is_in_flight,
+    .reply_bytes = cake__forward_reply_bytes,
     .finish = cake__busy_cancel,
     .cancel = cancel,
 };

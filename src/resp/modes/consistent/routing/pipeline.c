@@ -92,10 +92,30 @@ static void fail_open_units(cake__routing_t *route, int err)
     answer_with_replies(route, earlier_count);
 }
 
+/* The later units have already waited for as long as the unit that has timed out. If they need a shard without a leader,
+ * they would otherwise time out one after the other. */
+static void fail_unreachable_units(cake__routing_t *route)
+{
+    CAKE__OPEN_UNITS_FOR_EACH(unit, route, route->answered)
+    {
+        uint16_t shard;
+        if (cake__pipeline_find_unreachable(route, unit, &shard))
+            keep_failure(route, unit, CAKE_ENOTENOUGHNODES, shard);
+    }
+    collect_replies(route);
+}
+
+static bool is_timeout(int err)
+{
+    return err == CAKE_ENOTENOUGHNODES || err == CAKE_EUNCERTAIN;
+}
+
+/* The parts release their results, because the route may be idle for as long as its client reads nothing. */
 static void end_round(cake__routing_t *route)
 {
     const size_t earlier_count = route->answered;
     const cake__route_part_t *first = route->units[route->answered].part;
+    const bool is_urgent = first == NULL || first->refusal == CAKE__REFUSED_MOVED;
     CAKE_ASSERT(route->pending == 0);
     CAKE__PARTS_FOR_EACH(part, route)
     {
@@ -103,12 +123,18 @@ static void end_round(cake__routing_t *route)
         part->traces = cake__reader(part->result.traces.data, part->result.traces.len);
         if (part->err == 0 && part->result.replies.len > 0)
             cake__put_bytes(&route->uses, part->result.uses.data, part->result.uses.len);
+        route->has_timed_out |= part->count > 0 && is_timeout(part->err);
     }
     collect_replies(route);
+    if (route->has_timed_out)
+        fail_unreachable_units(route);
+    route->has_timed_out = false;
+    CAKE__PARTS_FOR_EACH(part, route)
+    cake__part_reuse(part);
     route->step = cake__pipeline_step;
     if (route->answered > earlier_count || route->trail.err != 0)
         answer_with_replies(route, earlier_count);
-    else if (!cake__route_wait(route, first == NULL || first->refusal == CAKE__REFUSED_MOVED))
+    else if (!cake__route_wait(route, is_urgent))
         fail_open_units(route, CAKE_ENOTENOUGHNODES);
 }
 
@@ -191,6 +217,7 @@ static void on_child_result(int err, cake_slice_t bytes, void *arg)
     const cake_slice_t trace = cake__get_string(&traces, SIZE_MAX), reply = cake__get_string(&replies, SIZE_MAX);
     if (err == 0)
         adopt_uses(route, child, result.uses);
+    route->has_timed_out |= is_timeout(err);
     if ((child->limits & CAKE__BUNDLE) != 0) {
         end_bundle(child, err, trace, reply);
     } else if (err == CAKE_EBUSY && child->limits != 0) {
@@ -303,8 +330,6 @@ void cake__pipeline_step(cake__routing_t *route)
     CAKE_ASSERT(route->answered < route->unit_count && !route->units[route->answered].is_done);
     if (route->trail.len == 0)
         cake__route_clear_parts(route);
-    CAKE__PARTS_FOR_EACH(part, route)
-    cake__part_reuse(part);
     cake__pipeline_choose_paths(route);
     CAKE__OPEN_UNITS_FOR_EACH(unit, route, route->answered)
     {

@@ -174,13 +174,30 @@ static void mark_slots(const round_t *round, const cake__routed_unit_t *unit, un
         round->slots[slot_at(round->route, unit, i)] |= (uint8_t)bits;
 }
 
+static uint16_t owner_at(const cake__routing_t *route, const cake__routed_unit_t *unit, size_t index)
+{
+    return cake__bucket_owner(&route->consistent->sharding.maps, route->item.db,
+                              slot_at(route, unit, index) / CAKE__SLOTS_PER_BUCKET);
+}
+
+/* A unit without keys runs in the home group. */
+bool cake__pipeline_find_unreachable(const cake__routing_t *route, const cake__routed_unit_t *unit, uint16_t *shard)
+{
+    for (size_t i = 0; i < cake__max_u64(unit->slot_count, 1); i++) {
+        *shard = unit->slot_count == 0 ? CAKE__HOME : owner_at(route, unit, i);
+        const cake__shard_t *owner = cake__shards_find(route->consistent, *shard);
+        if (owner != NULL && !cake__shard_is_ready(owner))
+            return true;
+    }
+    return false;
+}
+
 static void find_shards(const cake__routing_t *route, cake__routed_unit_t *unit)
 {
     unit->shard = CAKE__HOME;
     unit->is_spread = false;
     for (size_t i = 0; i < unit->slot_count && !unit->is_spread; i++) {
-        const uint16_t owner = cake__bucket_owner(&route->consistent->sharding.maps, route->item.db,
-                                                  slot_at(route, unit, i) / CAKE__SLOTS_PER_BUCKET);
+        const uint16_t owner = owner_at(route, unit, i);
         unit->shard = i == 0 ? owner : unit->shard;
         unit->is_spread = owner != unit->shard;
     }

@@ -500,6 +500,11 @@ size_t cake__route_answered(const cake__routing_t *route)
     return route->latest_count;
 }
 
+size_t cake__route_early_bytes(const cake__routing_t *route)
+{
+    return route->unit_count == 0 ? 0 : route->trail.len;
+}
+
 int cake__route_continue(cake__routing_t *route)
 {
     if (route->consistent->sharding.is_stopped)

@@ -34,9 +34,11 @@ void cake__route_release(cake__routing_t *route);
 /* Returns how many units the route has taken on but not answered. They may have run, so the caller has to ask for
  * their replies with cake__route_continue, which returns 0 or CAKE_ECLOSED. */
 size_t cake__route_unanswered(const cake__routing_t *route);
+int cake__route_continue(cake__routing_t *route);
 /* Returns how many replies of a pipeline the latest result has. */
 size_t cake__route_answered(const cake__routing_t *route);
-int cake__route_continue(cake__routing_t *route);
+/* Returns the size of the replies that have arrived early, and wait in the route for the replies before them. */
+size_t cake__route_early_bytes(const cake__routing_t *route);
 /* Returns the shard that has caused the route's error. */
 uint16_t cake__route_failed_shard(const cake__routing_t *route);
 

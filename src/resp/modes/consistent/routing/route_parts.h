@@ -90,8 +90,9 @@ struct cake__routing {
     size_t unit_count;
     size_t answered; /* So many units have their replies, of which the latest result has latest_count. */
     size_t latest_count;
-    size_t bundle_max; /* A bundle has at most this many units. */
-    cake__buf_t slots; /* The units list their further slots here, as u16. */
+    size_t bundle_max;  /* A bundle has at most this many units. */
+    bool has_timed_out; /* A part or a child of the current round has timed out. */
+    cake__buf_t slots;  /* The units list their further slots here, as u16. */
     cake__buf_t uses;
     cake__routing_t *parent; /* The route is a child of this pipeline, unless the pointer is NULL. */
     size_t first_unit;       /* The child runs this unit of its parent, and the later units of its bundle. */
