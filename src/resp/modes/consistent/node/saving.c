@@ -30,9 +30,12 @@ void cake__saving_tick(cake__consistent_t *consistent)
 void cake__saving_follow(cake__shard_t *shard, const cake__dataset_t *dataset)
 {
     const uint64_t request = read_request(dataset);
+    cake__snapshot_report_t report;
     if (request != shard->snapshot_request)
         shard->snapshot_number = shard->noted;
     shard->snapshot_request = request;
+    if (cake__executor_report_snapshots(&shard->executor, &report))
+        shard->owes_snapshot = report.number < shard->snapshot_number && !report.has_failed;
     cake__executor_request_snapshot(&shard->executor, shard->snapshot_number);
 }
 
@@ -59,6 +62,21 @@ static bool owes_snapshot(const cake__snapshot_status_t *snapshots, uint64_t req
     return snapshots->number < request && snapshots->has_failed == 0;
 }
 
+/* A shard without a leader cannot receive the request, so the save does not wait for that shard. */
+static bool does_any_shard_owe_snapshot(const cake__consistent_t *consistent)
+{
+    if (consistent->dbs == 0)
+        return false;
+    CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
+    {
+        if (shard->number != CAKE__HOME && cake__executor_quorum(&shard->executor) != 0 &&
+            cake__shard_is_ready(shard) &&
+            (shard->owes_snapshot || shard->snapshot_request < consistent->status.snapshot_request))
+            return true;
+    }
+    return false;
+}
+
 static void put_duration(cake__buf_t *text, const char *name, bool is_known, uint64_t ms)
 {
     cake__put_text(text, "%s:%lld\r\n", name, is_known ? (long long)(ms / 1000) : -1);
@@ -71,7 +89,8 @@ void cake__saving_put_info(const cake__consistent_t *consistent, cake__buf_t *te
     const cake__dataset_status_t *status = &consistent->status;
     const cake__snapshot_status_t *snapshots = reported_snapshots(consistent);
     const bool is_in_progress = snapshots->is_saving != 0 || owes_snapshot(snapshots, status->snapshot_request) ||
-                                owes_snapshot(&status->snapshots, status->snapshot_request);
+                                owes_snapshot(&status->snapshots, status->snapshot_request) ||
+                                does_any_shard_owe_snapshot(consistent);
     if (consistent->dbs != 0)
         cake__info_put(text, "rdb_changes_since_last_save", status->changes);
     cake__info_put(text, "rdb_bgsave_in_progress", is_in_progress);

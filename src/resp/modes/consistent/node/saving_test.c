@@ -153,11 +153,33 @@ static void the_status_of_an_older_leader_has_no_snapshots(void **state)
     assert_true(status.quorum == 1 && status.snapshot_request == 0);
 }
 
+static void a_save_ends_only_after_the_local_replicas_of_the_shards(void **state)
+{
+    site_t site = {.is_sharded = true};
+    client_t client;
+    open_site(&site);
+    wait_ms(&site.test, 15000);
+    pretend_disks(&site);
+    client_open(&client, &site.test.voting.cluster, 2);
+    assert_answer(&client, "MSET a 1 b 2 c 3", OK);
+    cake__group_replica_t *replica = cake__shards_find(&server_on(&site, 2)->consistent, 1)->executor.group->replica;
+    replica->is_saving = true; /* The replica starts no snapshot while it seems to be saving one. */
+    assert_answer(&client, "BGSAVE", STARTED);
+    wait_ms(&site.test, 3000);
+    assert_int_equal(persistence_field(&client, "rdb_bgsave_in_progress:"), 1);
+    replica->is_saving = false;
+    wait_for_save(&site, &client);
+    assert_true(replica->report.save_count > 0);
+    client_close(&client);
+    test_close(&site.test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_script_cannot_call_lastsave),
         cmocka_unit_test(every_node_forces_and_reports_a_snapshot),
+        cmocka_unit_test(a_save_ends_only_after_the_local_replicas_of_the_shards),
         cmocka_unit_test(a_failure_is_reported_until_a_retry_succeeds),
         cmocka_unit_test(a_refused_bgsave_saves_nothing_and_a_queued_one_works),
         cmocka_unit_test(bgsave_fails_without_a_majority),
