@@ -46,8 +46,8 @@
  *                     and refuses forwarded requests while its copy lags
  *   SETTINGS          follows the settings of the cluster, if it is a server (cluster/for_server.h), deletes a
  *                     stored setting of the consistent databases, and obeys the pause in the cluster record
- *   PIPELINES         runs transactions inside a pipeline (resp/modes/consistent/formats/item.h), and confirms the
- *                     reads of followers (group/executor/replica_reads.h) */
+ *   PIPELINES         runs transactions inside a pipeline (resp/modes/consistent/formats/item.h), confirms the
+ *                     reads of followers (group/executor/replica_reads.h), and applies the effect COPY */
 #define CAKE__FEATURES(X)                                                                                              \
     X(TELLS, 0, "versions")                                                                                            \
     X(SETTLES, 1, "settling")                                                                                          \

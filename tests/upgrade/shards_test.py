@@ -143,6 +143,32 @@ def test_rolling_upgrade_while_a_node_joins(cluster):
     check_cluster(cluster.nodes, writers)
 
 
+def restart_all(nodes, program):
+    for node in nodes:
+        node.kill()
+    for node in nodes:
+        node.program = program
+        node.start(wait=False)
+    wait_for_all(nodes)
+
+
+def test_downgrade_after_a_copy_and_a_snapshot(cluster):
+    """The released version cannot apply the log entry of a large COPY, so the manual requires BGSAVE."""
+    nodes = start_released(cluster)
+    restart_all(nodes, DATACAKE)
+    client, value = Client(nodes[0]), STRINGS["string:999"]
+    for db in 0, 1:
+        assert client("SELECT", db) == client("SET", "{tag}a", value) == b"OK"
+        assert client("COPY", "{tag}a", "{tag}b") == 1
+    assert client("BGSAVE") == b"Background saving started"
+    for node in nodes:
+        wait_for("the snapshots", lambda node=node: b"rdb_bgsave_in_progress:0" in Client(node)("INFO", "persistence"))
+    restart_all(nodes, RELEASED)
+    client = Client(nodes[1])
+    for db in 0, 1:
+        assert client("SELECT", db) == b"OK" and client("GET", "{tag}b") == value
+
+
 def test_a_released_backup_restores_all_shards(cluster):
     first, *others = start_released(cluster)
     backups = released, todays = cluster.dir / "released", cluster.dir / "todays"

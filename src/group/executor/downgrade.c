@@ -66,40 +66,43 @@ void cake__downgrade_tick(cake_groups_t *groups)
         cake__groups_review_fitness(groups);
 }
 
-static bool need_ranges(const cake_group_t *group, cake_slice_t effects)
-{
-    const cake__executor_t *executor = cake__group_executor(group);
-    return executor != NULL && executor->need_ranges != NULL && executor->need_ranges(effects);
-}
-
 bool cake__downgrade_allows_effects(const cake_group_t *group, const cake__group_peer_t *peer, cake_slice_t effects)
 {
-    return !is_known_to_lack(peer, CAKE__FEATURE_RANGES) || !need_ranges(group, effects);
+    const cake__executor_t *executor = cake__group_executor(group);
+    const cake__feature_t feature =
+        is_known_to_lack(peer, CAKE__FEATURE_RANGES) ? CAKE__FEATURE_RANGES : CAKE__FEATURE_PIPELINES;
+    return !is_known_to_lack(peer, feature) || executor == NULL || executor->need_feature == NULL ||
+           !executor->need_feature(effects, feature);
 }
 
-static bool is_too_new(const cake_group_t *group, const cake__raft_entry_t *entry)
+/* The features RANGES and BOUNDS belong to the same release. */
+static bool is_too_new(const cake_group_t *group, const cake__group_peer_t *peer, const cake__raft_entry_t *entry)
 {
     cake__group_request_t request;
     cake__group_outcome_t outcome;
     uint64_t time_ms;
-    return entry->data.len > CAKE__GROUP_COMMON_RECORD_MAX - CAKE__GROUP_HEADERS_MAX ||
-           (cake__group_entry_decode(entry, &request, &time_ms) && request.kind == CAKE__GROUP_EXECUTE &&
-            cake__group_outcome_decode(request.items, &outcome) && need_ranges(group, outcome.effects));
+    if (entry->data.len > CAKE__GROUP_COMMON_RECORD_MAX - CAKE__GROUP_HEADERS_MAX &&
+        is_known_to_lack(peer, CAKE__FEATURE_RANGES))
+        return true;
+    return cake__group_entry_decode(entry, &request, &time_ms) && request.kind == CAKE__GROUP_EXECUTE &&
+           cake__group_outcome_decode(request.items, &outcome) &&
+           !cake__downgrade_allows_effects(group, peer, outcome.effects);
 }
 
-/* The features RANGES and BOUNDS belong to the same release. */
 bool cake__downgrade_allows_message(cake__group_replica_t *replica, const cake__raft_message_t *message)
 {
     cake__group_speculation_t *speculation = replica->speculation;
-    if (speculation != NULL &&
-        cake__downgrade_excludes(replica->group, cake__replica_peer(replica, message->to), false))
+    if (speculation == NULL)
+        return true;
+    const cake__group_peer_t *peer = cake__replica_peer(replica, message->to);
+    if (cake__downgrade_excludes(replica->group, peer, false))
         return false;
-    if (speculation == NULL || message->kind != CAKE__RAFT_APPEND_ENTRIES || message->entry_count == 0 ||
-        !is_known_to_lack(cake__replica_peer(replica, message->to), CAKE__FEATURE_RANGES))
+    if (message->kind != CAKE__RAFT_APPEND_ENTRIES || message->entry_count == 0 ||
+        !(is_known_to_lack(peer, CAKE__FEATURE_RANGES) || is_known_to_lack(peer, CAKE__FEATURE_PIPELINES)))
         return true;
     bool is_allowed = message->index >= speculation->withheld;
     for (size_t i = 0; i < message->entry_count; i++) {
-        if (!is_too_new(replica->group, &message->entries[i]))
+        if (!is_too_new(replica->group, peer, &message->entries[i]))
             continue;
         speculation->withheld = cake__max_u64(speculation->withheld, message->index + 1 + i);
         is_allowed = false;

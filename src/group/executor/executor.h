@@ -22,6 +22,7 @@
 #include "env/env.h"
 #include "group/executor/feed.h"
 #include "group/executor/replica_reads.h"
+#include "node/features.h"
 #include "register/voters.h"
 
 #define CAKE__EXECUTED_KINDS    "datacake."
@@ -122,8 +123,9 @@ struct cake__executor {
     bool (*wants_effects)(cake__executor_t *executor);
     /* Returns false if the effects only maintain the records of nodes. NULL means that no effects are of that kind. */
     bool (*is_client_write)(cake_slice_t effects);
-    /* Returns whether only a node with CAKE__FEATURE_RANGES understands the effects. NULL means that all nodes do. */
-    bool (*need_ranges)(cake_slice_t effects);
+    /* Returns whether a node that lacks the feature, and all later ones, cannot apply the effects. The feature is
+     * RANGES or PIPELINES. NULL means that all nodes can apply all effects. */
+    bool (*need_feature)(cake_slice_t effects, cake__feature_t feature);
     /* Appends the version of the effects that listeners receive (feed.h). NULL means that they receive everything. */
     void (*abridge)(cake_slice_t effects, cake__buf_t *out);
     /* The group has been deleted or rescued, so the numbers of its effects may repeat with other contents. */

@@ -55,6 +55,8 @@ static void note_other_effect(cake__buf_t *signals, const cake__effect_t *effect
         encode_signal(signals,
                       &(cake__signal_t){CAKE__SIGNAL_DELETED, (unsigned)effect->other_db, .key = effect->name});
         signal.type = CAKE__SIGNAL_REPLACED;
+    } else if (effect->type == CAKE__EFFECT_COPY) {
+        signal.type = CAKE__SIGNAL_REPLACED;
     } else if (effect->type == CAKE__EFFECT_PUT && effect->kind == CAKE__KEY_STREAM && is_group) {
         const cake__stream_id_t id = cake__stream_group_decode(signal.group, effect->value).delivered_id;
         signal.type = CAKE__SIGNAL_CURSOR;

@@ -138,24 +138,6 @@ static void set_usage(cake__txn_t *txn, cake_slice_t key, uint64_t idle_s, unsig
         cake__usage_set_time(object, txn->now_ms - 1000 * cake__min_u64(idle_s, CAKE__USAGE_MAX - 1));
 }
 
-/* A copy is logged member by member, because followers estimate the work of a log entry from its size. */
-static void copy_value(cake__txn_t *txn, const cake__object_t *source, cake_slice_t key)
-{
-    const uint64_t expires_ms = cake__object_expiry(source);
-    if (source->kind == CAKE__KEY_STRING) {
-        cake__direct_set_string(txn, key, cake__object_string(source), expires_ms);
-        return;
-    }
-    cake__order_walk_t walk = cake__object_walk(source);
-    while (txn->err == 0 && walk.left > 0) {
-        cake__effect_t put = cake__member_effect(cake__order_next(&walk), source->kind);
-        put.key = key;
-        cake__direct_change(txn, put);
-    }
-    if (expires_ms != 0)
-        cake__direct_expire(txn, key, expires_ms);
-}
-
 /* Transfers the key in argument 1, with its TTL. Returns false if the source is missing, or if the destination exists
  * and may not be replaced. */
 static bool transfer_key(cake__resp_call_t *call, const transfer_t *transfer)
@@ -172,7 +154,7 @@ static bool transfer_key(cake__resp_call_t *call, const transfer_t *transfer)
         (void)cake__direct_delete(txn, transfer->key);
         cake__notify_new(call, transfer->key);
         if (transfer->from_event == NULL)
-            copy_value(txn, source, transfer->key);
+            cake__direct_copy(txn, source, source_db, transfer->key);
         else
             cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_RENAME, .key = transfer->key, .name = call->argv[1],
                                                       .other_db = source_db});

@@ -174,6 +174,14 @@ static void keys_that_arrive_whole_serve_the_first_clients(void **state)
     assert_wakes(*state, "FLUSHDB", 1, "....................");
 }
 
+/* The log has only a reference to the source of such a copy. */
+static void a_large_copy_serves_all_clients(void **state)
+{
+    change(*state, "EVAL \"for i = 1, 1000 do redis.call('RPUSH', 'spare', i) end\" 0");
+    add_workers(*state, 2, 3, "BLPOP jobs 0");
+    assert_wakes(*state, "COPY spare jobs", 3, "xxx");
+}
+
 static void a_restored_list_serves_the_first_clients(void **state)
 {
     add_workers(*state, 2, 4, "BLPOP jobs 0");
@@ -473,6 +481,7 @@ int main(void)
         IN_SHOP(an_entry_wakes_one_consumer_of_each_group_and_every_reader),
         IN_SHOP(a_burst_is_served_in_one_round),
         IN_SHOP(keys_that_arrive_whole_serve_the_first_clients),
+        IN_SHOP(a_large_copy_serves_all_clients),
         IN_SHOP(a_restored_list_serves_the_first_clients),
         IN_SHOP(consumers_notice_a_moved_cursor_and_a_destroyed_group),
         IN_SHOP(consumers_notice_that_their_key_is_gone),

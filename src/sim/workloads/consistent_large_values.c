@@ -263,13 +263,16 @@ static void rename_while_saving(scene_t *scene)
     (void)run_batch(scene);
     for (unsigned round = 0; round < 3; round++) {
         add(scene, "+OK", "RENAME name%u name%u", round, round + 1);
+        add(scene, ":1", "COPY name%u copy REPLACE", round + 1);
         add(scene, ":1", "HDEL name%u %u", round + 1, round + 1);
+        add(scene, ":2", "HDEL copy %u %u", round + 1, round + 2);
         add(scene, "+OK", "RENAME key%u key%u", round + 1, round + 10);
         add(scene, "", "BGSAVE");
         cake__put_text(&scene->expected, "+Background saving started\r\n");
         (void)run_batch(scene);
     }
     add_counted(scene, 2 * COMPACT_MAX - 3, "HLEN name3");
+    add_counted(scene, 2 * COMPACT_MAX - 4, "HLEN copy");
     add(scene, "$1 3", "GET key12");
     if (draw_below(scene, 2) == 0) {
         add(scene, "+OK", "FLUSHDB");

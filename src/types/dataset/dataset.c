@@ -95,17 +95,20 @@ static int expire_key(cake__dataset_t *dataset, const cake__effect_t *effect, ca
     return cake__steps_replace(dataset, effect->db, object, copy, cake__checksum_weight(copy) * difference);
 }
 
-static int rename_key(cake__dataset_t *dataset, const cake__effect_t *effect)
+/* Applies RENAME or COPY. */
+static int transfer_key(cake__dataset_t *dataset, const cake__effect_t *effect)
 {
     const unsigned source_db = (unsigned)effect->other_db;
     cake__object_t *source = cake__dataset_find(dataset, source_db, effect->name);
     if (source == NULL || cake__dataset_find(dataset, effect->db, effect->key) != NULL)
         return CAKE_ECORRUPT;
+    if (cake__object_has_body(source) && effect->type == CAKE__EFFECT_COPY)
+        return cake__steps_clone(dataset, source, effect->db, effect->key);
     if (cake__object_has_body(source))
         return cake__steps_hand_over(dataset, source_db, source, effect->db, effect->key);
     cake__object_t *copy = copy_object(dataset, source, effect->key, cake__object_expiry(source));
     const int err = copy == NULL ? CAKE_ENOMEM : cake__steps_exchange(dataset, effect->db, NULL, copy);
-    return err != 0 ? err : cake__steps_exchange(dataset, source_db, source, NULL);
+    return err != 0 || effect->type == CAKE__EFFECT_COPY ? err : cake__steps_exchange(dataset, source_db, source, NULL);
 }
 
 static int change_key(cake__dataset_t *dataset, const cake__effect_t *effect)
@@ -169,7 +172,8 @@ int cake__dataset_change(cake__dataset_t *dataset, const cake__effect_t *effect)
     case CAKE__EFFECT_FLUSH:
         return flush_database(dataset, effect->db);
     case CAKE__EFFECT_RENAME:
-        return rename_key(dataset, effect);
+    case CAKE__EFFECT_COPY:
+        return transfer_key(dataset, effect);
     default:
         return change_key(dataset, effect);
     }
@@ -177,11 +181,12 @@ int cake__dataset_change(cake__dataset_t *dataset, const cake__effect_t *effect)
 
 /* The leader that has recorded the effect had another state. For example, version 0.3.0 evicted keys without logging
  * it. An effect that creates a key shows that the key did not exist for the clients, so the old value is deleted. A
- * patch for another string, or the renaming of a missing key, leaves a value that is unknown here. */
+ * patch for another string, or the transfer of a missing key, leaves a value that is unknown here. */
 static int force_effect(cake__dataset_t *dataset, const cake__effect_t *effect)
 {
     const bool writes_key = effect->type == CAKE__EFFECT_PUT || effect->type == CAKE__EFFECT_RENAME ||
-                            effect->type == CAKE__EFFECT_PATCH || effect->type == CAKE__EFFECT_EXTEND;
+                            effect->type == CAKE__EFFECT_COPY || effect->type == CAKE__EFFECT_PATCH ||
+                            effect->type == CAKE__EFFECT_EXTEND;
     dataset->misfit_count++;
     if (!writes_key)
         return 0;

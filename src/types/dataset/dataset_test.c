@@ -117,6 +117,7 @@ static bool fits_model(const model_t *model, const cake__effect_t *effect)
     case CAKE__EFFECT_REMOVE:
         return key->members[index_of(effect->name)].exists;
     case CAKE__EFFECT_RENAME:
+    case CAKE__EFFECT_COPY:
         return !key->value.exists && model->keys[effect->other_db][index_of(effect->name)].value.exists;
     default:
         return true;
@@ -160,10 +161,10 @@ static void change_model(uint8_t **arena, model_t *model, const cake__effect_t *
         memcpy(model->keys[effect->db], before.keys[effect->other_db], sizeof *model->keys);
         memcpy(model->keys[effect->other_db], before.keys[effect->db], sizeof *model->keys);
     }
-    if (effect->type == CAKE__EFFECT_RENAME) {
+    if (effect->type == CAKE__EFFECT_RENAME || effect->type == CAKE__EFFECT_COPY)
         *key = before.keys[effect->other_db][name];
+    if (effect->type == CAKE__EFFECT_RENAME)
         model->keys[effect->other_db][name] = (model_key_t){0};
-    }
 }
 
 /* ---- Comparing --------------------------------------------------------------------------------------------------- */
@@ -251,15 +252,15 @@ static cake__effect_t draw_effect(experiment_t *experiment)
     static const cake__effect_type_t types[] = {CAKE__EFFECT_SET,    CAKE__EFFECT_PATCH,  CAKE__EFFECT_DELETE,
                                                 CAKE__EFFECT_EXPIRE, CAKE__EFFECT_REMOVE, CAKE__EFFECT_RENAME,
                                                 CAKE__EFFECT_PATCH,  CAKE__EFFECT_EXTEND, CAKE__EFFECT_TRIM,
-                                                CAKE__EFFECT_SWAP,   CAKE__EFFECT_FLUSH};
+                                                CAKE__EFFECT_COPY,   CAKE__EFFECT_SWAP,   CAKE__EFFECT_FLUSH};
     static const cake__key_kind_t kinds[] = {CAKE__KEY_HASH, CAKE__KEY_SORTED, CAKE__KEY_LIST};
     const size_t type_count = CAKE_COUNT_OF(types) - (draw(experiment, 8) == 0 ? 0 : 2);
     cake__effect_t effect = {.type = draw(experiment, 2) == 0 ? CAKE__EFFECT_PUT : types[draw(experiment, type_count)]};
-    const bool is_rename = effect.type == CAKE__EFFECT_RENAME;
+    const bool is_transfer = effect.type == CAKE__EFFECT_RENAME || effect.type == CAKE__EFFECT_COPY;
     effect.db = draw(experiment, DBS);
     effect.other_db = draw(experiment, DBS);
     effect.key = cake__slice_str(names[draw(experiment, KEYS)]);
-    effect.name = cake__slice_str(names[draw(experiment, is_rename ? KEYS : NAMES)]);
+    effect.name = cake__slice_str(names[draw(experiment, is_transfer ? KEYS : NAMES)]);
     effect.kind = kinds[draw(experiment, CAKE_COUNT_OF(kinds))];
     effect.value = cake__slice(&experiment->text[draw(experiment, 8)], 8);
     if (effect.kind != CAKE__KEY_SORTED)

@@ -23,6 +23,7 @@ static const uint8_t members_of[] = {
     [CAKE__EFFECT_SLOW] = 0,
     [CAKE__EFFECT_EXTEND] = KEY | VALUE | EXPIRY | ENDS,
     [CAKE__EFFECT_TRIM] = KEY | ENDS,
+    [CAKE__EFFECT_COPY] = KEY | NAME | OTHER_DB,
 };
 
 static uint8_t *store_string(uint8_t *to, cake_slice_t text)
@@ -127,12 +128,11 @@ bool cake__effect_read(cake__reader_t *reader, cake__effect_t *effect)
     return reader->err == 0;
 }
 
-bool cake__effects_need_ranges(cake_slice_t effects)
+cake__effect_type_t cake__effects_newest_type(cake_slice_t effects)
 {
     cake__reader_t reader = cake__reader(effects.data, effects.len);
-    for (cake__effect_t effect = {.db = 0}; cake__effect_read(&reader, &effect);) {
-        if (effect.type >= CAKE__EFFECT_SLOW)
-            return true;
-    }
-    return false;
+    cake__effect_type_t newest = CAKE__EFFECT_SET;
+    for (cake__effect_t effect = {.db = 0}; cake__effect_read(&reader, &effect);)
+        newest = effect.type > newest ? effect.type : newest;
+    return newest;
 }

@@ -22,11 +22,13 @@ typedef enum cake__effect_type {
     CAKE__EFFECT_COMMIT,  /* version: The effects since the previous commit are those of one command. */
     CAKE__EFFECT_RENAME,  /* name, other_db: That key of that database moves to this key, which must not exist. */
     CAKE__EFFECT_AUTHOR,  /* version: This client has sent the command. The dataset does not change. */
-    /* The remaining types require the feature RANGES on all nodes. */
+    /* The next three types require the feature RANGES on all nodes. */
     CAKE__EFFECT_SLOW, /* The effects take much longer to apply than their size suggests (group/executor/executor.h). */
     CAKE__EFFECT_EXTEND, /* value, expires_ms, head, tail: The string, which may be missing, grows to `head` bytes with
                            * zeros, and then gets the value. `tail` is 0. */
     CAKE__EFFECT_TRIM,   /* head, tail: A list, a stream or a sorted set keeps only its first and its last members. */
+    /* The remaining type requires the feature PIPELINES on all nodes. */
+    CAKE__EFFECT_COPY, /* name, other_db: That key of that database is copied to this key, which must not exist. */
 } cake__effect_type_t;
 
 typedef struct cake__effect {
@@ -66,7 +68,7 @@ void cake__effects_mark_slow(cake__effect_writer_t *writer);
 /* Reads the next effect. *effect must be zeroed or hold the previous effect. Returns false at the end, or with
  * reader->err set if the bytes are malformed. */
 bool cake__effect_read(cake__reader_t *reader, cake__effect_t *effect);
-/* Returns whether one of the effects requires the feature RANGES. */
-bool cake__effects_need_ranges(cake_slice_t effects);
+/* Returns the highest type among the effects. */
+cake__effect_type_t cake__effects_newest_type(cake_slice_t effects);
 
 #endif

@@ -223,6 +223,35 @@ int cake__steps_hand_over(cake__dataset_t *dataset, unsigned source_db, cake__ob
     return dataset->is_broken ? CAKE_ENOMEM : 0;
 }
 
+/* Gives a copy of a collection its own pages. Returns false if there is no memory. */
+static bool clone_orders(cake__page_pool_t *pool, cake__collection_t *collection)
+{
+    const cake__order_t by_name = collection->by_name, by_rank = collection->by_rank;
+    collection->by_name = collection->by_rank = (cake__order_t){0};
+    return cake__order_clone(pool, &by_name, &collection->by_name) &&
+           cake__order_clone(pool, &by_rank, &collection->by_rank);
+}
+
+int cake__steps_clone(cake__dataset_t *dataset, const cake__object_t *source, unsigned db, cake_slice_t key)
+{
+    cake__body_t *body = copy_body(dataset, source, CAKE__NO_PART);
+    cake__object_t *clone =
+        body == NULL ? NULL : cake__object_wrap(dataset->alloc, source->kind, key, body, cake__object_expiry(source));
+    if (clone == NULL) {
+        cake__free(dataset->alloc, body);
+        return CAKE_ENOMEM;
+    }
+    cake__collection_t *collection = cake__object_collection(clone);
+    if (collection != NULL) {
+        collection->weight = cake__checksum_name(key);
+        if (!clone_orders(&dataset->garbage.pages, collection)) {
+            cake__object_free(clone, &dataset->garbage.pages);
+            return CAKE_ENOMEM;
+        }
+    }
+    return cake__steps_exchange(dataset, db, NULL, clone);
+}
+
 static bool undo_handover(cake__dataset_t *dataset, cake__undo_t *step)
 {
     cake__database_t *source_database = dataset->dbs[step->other_db];

@@ -77,6 +77,8 @@ void cake__steps_set_expiry(cake__dataset_t *dataset, unsigned db, cake__object_
 /* Moves the body of an object to a key that does not exist, in constant time. Returns 0 or CAKE_ENOMEM. */
 int cake__steps_hand_over(cake__dataset_t *dataset, unsigned source_db, cake__object_t *source, unsigned db,
                           cake_slice_t key);
+/* Copies an object with a body to a key that does not exist. Returns 0 or CAKE_ENOMEM. */
+int cake__steps_clone(cake__dataset_t *dataset, const cake__object_t *source, unsigned db, cake_slice_t key);
 
 /* database.c */
 /* Returns an empty database for this number, or NULL. */

@@ -390,6 +390,14 @@ int cake__order_take_leaf(cake__page_pool_t *pool, cake__order_t *order, size_t 
     return 0;
 }
 
+bool cake__order_clone(cake__page_pool_t *pool, const cake__order_t *order, cake__order_t *clone)
+{
+    CAKE_ASSERT(order->flat == NULL && clone->root == NULL);
+    clone->root = order->root == NULL ? NULL : cake__page_clone(pool, order->root);
+    clone->count = clone->root == NULL ? 0 : order->count;
+    return clone->count == order->count;
+}
+
 void cake__order_clear(cake__page_pool_t *pool, cake__order_t *order)
 {
     if (order->root != NULL) {

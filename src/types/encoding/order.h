@@ -35,6 +35,8 @@ int cake__order_remove(cake__page_pool_t *pool, cake__order_t *order, uint64_t s
  * CAKE_ENOTFOUND or CAKE_ENOMEM. */
 int cake__order_take_leaf(cake__page_pool_t *pool, cake__order_t *order, size_t rank, size_t most,
                           cake__order_t *taken);
+/* Fills the empty order *clone with a copy that shares no memory. Returns false if there is no memory. */
+bool cake__order_clone(cake__page_pool_t *pool, const cake__order_t *order, cake__order_t *clone);
 /* Empties an order that no snapshot uses, in constant time. The pool frees the pages later. */
 void cake__order_clear(cake__page_pool_t *pool, cake__order_t *order);
 

@@ -96,6 +96,21 @@ static void change_key(order_trial_t *trial, uint32_t key, bool is_put)
     cake__page_pool_collect(&trial->pool, 2);
 }
 
+/* The clone replaces the order, so a page or a blob that they shared would be freed twice. */
+static void replace_with_clone(order_trial_t *trial)
+{
+    cake__order_t clone = {0};
+    trial->pool.part = CAKE__NO_PART;
+    if (!cake__order_clone(&trial->pool, &trial->order, &clone)) {
+        assert_true(trial->failure_odds != 0 && clone.root == NULL);
+        return;
+    }
+    cake__order_clear(&trial->pool, &trial->order);
+    cake__page_pool_collect(&trial->pool, SIZE_MAX);
+    trial->order = clone;
+    assert_order(&trial->order, &trial->model);
+}
+
 /* Each round fills or drains the order, upward, downward or at random. Every other round runs during a snapshot. */
 static void run_trial(uint64_t seed, uint64_t failure_odds)
 {
@@ -116,6 +131,8 @@ static void run_trial(uint64_t seed, uint64_t failure_odds)
         assert_order(&trial.order, &trial.model);
         if (round % 2 == 1)
             assert_order(&trial.snapshot, &trial.frozen);
+        else
+            replace_with_clone(&trial);
     }
     atomic_store(&trial.hold.unsaved_parts, 0);
     cake__order_clear(&trial.pool, &trial.order);
@@ -133,6 +150,8 @@ static void a_failed_allocation_changes_nothing(void **state)
 {
     for (uint64_t seed = 1; seed <= 6; seed++)
         run_trial(seed, 1 + seed);
+    for (uint64_t seed = 1; seed <= 3; seed++) /* With fewer failures, a clone fails in its middle. */
+        run_trial(seed, 100 * seed);
 }
 
 static void a_list_fills_its_pages_and_shrinks_with_its_entries(void **state)

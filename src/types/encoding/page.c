@@ -293,6 +293,47 @@ void cake__page_retire(cake__page_pool_t *pool, cake__page_t *page)
     pool->hold->count++;
 }
 
+/* Gives an entry its own blobs. Returns false if there is no memory. */
+static bool clone_blobs(cake__page_pool_t *pool, uint8_t *entry)
+{
+    const unsigned flags = flags_of(entry);
+    cake__scored_t fields;
+    cake__packed_t packed;
+    if (value_code(flags) != CAKE__BLOB_LENGTH && name_code(flags) != CAKE__BLOB_LENGTH)
+        return true;
+    cake__entry_unpack(entry, &fields);
+    if (!cake__entry_pack(pool, &fields, &packed))
+        return false;
+    memcpy(entry, packed.bytes, packed.len);
+    return true;
+}
+
+/* The clone counts only the entries that it already owns, so the pool can take it apart after a failure. */
+cake__page_t *cake__page_clone(cake__page_pool_t *pool, const cake__page_t *page)
+{
+    cake__page_t *clone = cake__memdup(pool->alloc, page, page->size);
+    if (clone == NULL)
+        return NULL;
+    clone->epoch = pool->epoch;
+    for (clone->count = 0; clone->count < page->count; clone->count++) {
+        uint8_t *entry = (uint8_t *)clone + clone->slots[clone->count];
+        if (!clone_blobs(pool, entry))
+            break;
+        if (page->level == 0)
+            continue;
+        cake__page_link_t link = cake__page_link(page, clone->count);
+        if ((link.child = cake__page_clone(pool, link.child)) == NULL) {
+            cake__entry_retire_blobs(pool, entry);
+            break;
+        }
+        cake__page_set_link(clone, clone->count, link);
+    }
+    if (clone->count == page->count)
+        return clone;
+    push_page(&pool->dropped, clone);
+    return NULL;
+}
+
 /* Frees the pages and blobs of a list, and returns the rest of the budget. */
 static size_t free_pages(const cake__page_pool_t *pool, cake__page_t **list, size_t budget)
 {

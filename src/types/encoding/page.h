@@ -94,6 +94,8 @@ size_t cake__page_pool_collect(cake__page_pool_t *pool, size_t budget);
 cake__page_t *cake__page_new(cake__page_pool_t *pool, unsigned level, size_t bytes);
 /* Returns a new page with a range of the entries and room for more bytes, or NULL. The pages share their blobs. */
 cake__page_t *cake__page_copy(cake__page_pool_t *pool, const cake__page_t *page, size_t from, size_t to, size_t room);
+/* Returns a copy of the page that has its own children and blobs, or NULL. */
+cake__page_t *cake__page_clone(cake__page_pool_t *pool, const cake__page_t *page);
 /* Frees the page at the next collection, without its children and blobs. */
 void cake__page_retire(cake__page_pool_t *pool, cake__page_t *page);
 

@@ -9,9 +9,10 @@
 #define SKIPPED_MAX 256u /* Expiry looks past this many keys that are locked or belong to other shards. */
 
 /* Copying, comparing or hashing this many bytes takes about as long as an operation. */
-#define BYTES_PER_OPERATION      1024u
-#define TRIMMED_PER_OPERATION    4u   /* Trimming this many items of a list or a stream takes about as long. */
-#define FLAT_BYTES_PER_OPERATION 256u /* Searching and copying this much of a flat collection takes about as long. */
+#define BYTES_PER_OPERATION        1024u
+#define TRIMMED_PER_OPERATION      4u   /* Trimming this many items of a list or a stream takes about as long. */
+#define FLAT_BYTES_PER_OPERATION   256u /* Searching and copying this much of a flat collection takes about as long. */
+#define CLONED_BYTES_PER_OPERATION 256u /* Copying this much to fresh memory takes about as long. */
 
 bool cake__direct_spend(cake__txn_t *txn, size_t operations)
 {
@@ -393,6 +394,33 @@ const cake__order_t *cake__direct_order(cake__txn_t *txn, cake__key_kind_t kind,
         return kind == CAKE__KEY_SORTED ? &collection->by_rank : &collection->by_name;
     txn->direct->members = object == NULL ? (cake__order_t){0} : cake__object_members(object);
     return &txn->direct->members;
+}
+
+static void copy_members(cake__txn_t *txn, const cake__object_t *source, cake_slice_t key)
+{
+    cake__order_walk_t walk = cake__object_walk(source);
+    while (txn->err == 0 && walk.left > 0) {
+        cake__effect_t put = cake__member_effect(cake__order_next(&walk), source->kind);
+        put.key = key;
+        cake__direct_change(txn, put);
+    }
+    if (cake__object_expiry(source) != 0)
+        cake__direct_expire(txn, key, cake__object_expiry(source));
+}
+
+/* A command logs only its first large copy by reference, so the limit of its effects still bounds its memory. */
+void cake__direct_copy(cake__txn_t *txn, const cake__object_t *source, unsigned source_db, cake_slice_t key)
+{
+    if (txn->direct->may_log_copy && cake__object_has_body(source)) {
+        txn->direct->may_log_copy = false;
+        if (spend_unlogged(txn, (size_t)(cake__object_bytes(source) / CLONED_BYTES_PER_OPERATION)))
+            cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_COPY, .key = key, .name = cake__object_key(source),
+                                                      .other_db = source_db});
+    } else if (source->kind == CAKE__KEY_STRING) {
+        cake__direct_set_string(txn, key, cake__object_string(source), cake__object_expiry(source));
+    } else {
+        copy_members(txn, source, key);
+    }
 }
 
 void cake__direct_trim(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, size_t first, size_t count)

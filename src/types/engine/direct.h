@@ -50,6 +50,7 @@ typedef struct cake__direct {
     bool keeps_idle_times;  /* Looking up a key does not count as a use. */
     bool counts_uses;       /* The eviction policy is LFU. */
     bool has_ranges;        /* All nodes understand the effects that require the feature RANGES. */
+    bool may_log_copy;      /* The current command may still use the effect COPY. */
     const void *used_key;   /* The current command has counted a use of the key at this address. */
     uint64_t use_count;     /* This counter stands in for the random numbers of LFU. */
     uint64_t script_uses;   /* This counter orders the stored scripts for eviction. */
@@ -103,6 +104,8 @@ void cake__direct_touch(cake__txn_t *txn, cake__object_t *object);
 size_t cake__direct_expire_due(cake__txn_t *txn, size_t most, size_t most_operations);
 
 bool cake__direct_delete(cake__txn_t *txn, cake_slice_t key);
+/* Copies the object of a key in the database source_db, with its TTL, to a key that does not exist. */
+void cake__direct_copy(cake__txn_t *txn, const cake__object_t *source, unsigned source_db, cake_slice_t key);
 void cake__direct_expire(cake__txn_t *txn, cake_slice_t key, uint64_t expires_ms);
 void cake__direct_set_string(cake__txn_t *txn, cake_slice_t key, cake_slice_t value, uint64_t expires_ms);
 /* The next two functions change a key that is a string or does not exist, and keep its TTL. Earlier pointers to the

@@ -55,11 +55,29 @@ static void a_short_command_logs_little_whatever_the_size_of_its_value(void **st
     assert_in_range(logged_bytes(&site, "APPEND bits end\r\n", ":1000004\r\n"), 1, 200);
     assert_in_range(logged_bytes(&site, "SETRANGE bits 1000002 NDS\r\n", ":1000005\r\n"), 1, 200);
     assert_reply(&site, 2, "GETRANGE bits -4 -1\r\n", "$4\r\neNDS\r\n");
+    assert_in_range(logged_bytes(&site, "COPY bits bits2\r\n", ":1\r\n"), 1, 200);
+    assert_in_range(logged_bytes(&site, "COPY list list2\r\n", ":1\r\n"), 1, 200);
+    assert_in_range(logged_bytes(&site, "COPY sorted sorted2\r\n", ":1\r\n"), 1, 200);
+    assert_in_range(logged_bytes(&site, "COPY stream stream2\r\n", ":1\r\n"), 1, 200);
     assert_in_range(logged_bytes(&site, "LTRIM list 1000 1001\r\n", "+OK\r\n"), 1, 200);
     assert_reply(&site, 2, "LRANGE list 0 -1\r\n", "*2\r\n$4\r\n1001\r\n$4\r\n1002\r\n");
     assert_in_range(logged_bytes(&site, "ZREMRANGEBYSCORE sorted 2 2999\r\n", ":2998\r\n"), 1, 200);
     assert_reply(&site, 2, "ZMSCORE sorted 2999 3000\r\n", "*2\r\n$-1\r\n$4\r\n3000\r\n");
     assert_in_range(logged_bytes(&site, "XTRIM stream MAXLEN 1\r\n", ":2999\r\n"), 1, 200);
+    assert_reply(&site, 2, "LINDEX list2 2998\r\n", "$4\r\n2999\r\n");
+    assert_reply(&site, 2, "ZRANK sorted2 2999\r\n", ":2998\r\n");
+    assert_reply(&site, 2, "XLEN stream2\r\n", ":3000\r\n");
+    close_equal_site(&site);
+}
+
+/* The size of the effects limits the memory of a script. */
+static void a_script_logs_only_its_first_copy_by_reference(void **state)
+{
+    site_t site = {0};
+    open_led_site(&site);
+    assert_reply(&site, 1, "SETRANGE a 99999 x\r\n", ":100000\r\n");
+    assert_in_range(logged_bytes(&site, "EVAL \"for i = 1, 3 do redis.call('COPY', 'a', i) end\" 0\r\n", "$-1\r\n"),
+                    200000, 201000);
     close_equal_site(&site);
 }
 
@@ -84,6 +102,8 @@ static void work_that_the_log_does_not_show_is_marked_if_all_nodes_know_the_mark
     runner_of(&site)->loop_budget = 400;
     assert_false(is_marked_slow(&site, "SET short 1\r\n", "+OK\r\n"));
     assert_true(is_marked_slow(&site, "DEL integers\r\n", ":1\r\n"));
+    assert_reply(&site, 1, "SETRANGE large 999999 x\r\n", ":1000000\r\n");
+    assert_true(is_marked_slow(&site, "COPY large copy\r\n", ":1\r\n"));
     assert_true(is_marked_slow(&site, "LTRIM list 0 1\r\n", "+OK\r\n"));
     assert_true(is_marked_slow(&site, "SETRANGE new 50000 x\r\n", ":50001\r\n"));
     server_on(&site, 1)->store->node->version.features &= ~(UINT64_C(1) << CAKE__FEATURE_RANGES);
@@ -225,6 +245,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_short_command_logs_little_whatever_the_size_of_its_value),
+        cmocka_unit_test(a_script_logs_only_its_first_copy_by_reference),
         cmocka_unit_test(work_that_the_log_does_not_show_is_marked_if_all_nodes_know_the_mark),
         cmocka_unit_test(a_mass_expiry_runs_in_small_units),
         cmocka_unit_test(a_command_waits_for_small_units_if_many_fields_have_expired),

@@ -591,6 +591,25 @@ static void a_blocking_read_in_a_pipeline_waits_for_its_entry(void **state)
     test_close(&site.test);
 }
 
+/* The test plays a mover that has pulled one bucket. The source of the copy is in another bucket of the same shard. */
+static void a_copy_into_a_moving_bucket_reaches_the_target_with_its_value(void **state)
+{
+    site_t site;
+    cake__bucket_set_t moving = {0};
+    open_shards(&site);
+    cake__shard_t *shard = shard_led_by(&site, 2, 2);
+    const test_key_t source = key_on(&site, 2, 0), copy = key_on(&site, 2, 1);
+    const cake__envelope_t pull = {CAKE__VERB_PULL, .id = LOCK_ID, .dbs = 1, .sets = {&moving, sizeof moving}};
+    cake__bucket_set_add(&moving, cake__bucket_of(S(copy.text)));
+    assert_int_equal(call_shard(&site, shard, pull, "").refusal, CAKE__ACCEPTED);
+    test_pipeline_t *pipeline = new_pipeline(&site);
+    queue_command(pipeline, "SETRANGE %s 1999 x", source.text);
+    queue_command(pipeline, "COPY %s %s", source.text, copy.text);
+    assert_replies(&site, pipeline, ":2000;:1;");
+    assert_in_range(call_shard(&site, shard, pull, "").data.len, 2000, 2200);
+    test_close(&site.test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -620,6 +639,7 @@ int main(void)
         cmocka_unit_test(the_units_of_a_pipeline_without_a_majority_fail_together),
         cmocka_unit_test(replies_that_wait_in_a_route_count_as_client_memory),
         cmocka_unit_test(a_blocking_read_in_a_pipeline_waits_for_its_entry),
+        cmocka_unit_test(a_copy_into_a_moving_bucket_reaches_the_target_with_its_value),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

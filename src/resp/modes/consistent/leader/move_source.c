@@ -74,8 +74,9 @@ static void queue_again(cake__runner_t *runner, cake__effect_writer_t *block, ca
         outflow->blocks.err = CAKE_ETOOBIG;
 }
 
-/* The target may lack the old name of a renamed key. A unit that renames therefore sends its keys as they are now. */
-static void queue_effects(cake__runner_t *runner, cake_slice_t effects, bool renames)
+/* The target may lack the source of a key that is renamed or copied. A unit with such an effect therefore sends its keys
+ * as they are now. */
+static void queue_effects(cake__runner_t *runner, cake_slice_t effects, bool has_transfer)
 {
     cake__outflow_t *outflow = &runner->shard_state.outflow;
     cake__effect_writer_t block = {.bytes.alloc = outflow->blocks.alloc};
@@ -92,7 +93,7 @@ static void queue_effects(cake__runner_t *runner, cake_slice_t effects, bool ren
         is_wanted = is_new_key ? is_queued(runner, effect.db, effect.key) : is_wanted;
         if (effect.type == CAKE__EFFECT_RENAME && is_queued(runner, effect.other_db, effect.name))
             queue_again(runner, &block, effect.name, queued);
-        if (is_wanted && !renames)
+        if (is_wanted && !has_transfer)
             cake__effect_write(&block, &effect);
         else if (is_wanted && is_new_key)
             queue_again(runner, &block, effect.key, queued);
@@ -107,7 +108,7 @@ void cake__moves_note(cake__runner_t *runner, cake_slice_t effects)
     cake__shard_state_t *shard_state = &runner->shard_state;
     cake__reader_t reader = cake__reader(effects.data, effects.len);
     const unsigned db = shard_state->outflow.move.db;
-    bool renames = false;
+    bool has_transfer = false;
     for (cake__effect_t effect = {.db = 0}; cake__effect_read(&reader, &effect);) {
         /* A swap may have been prepared before its database became sharded. */
         if ((effect.type == CAKE__EFFECT_FLUSH && effect.db == db) ||
@@ -115,11 +116,12 @@ void cake__moves_note(cake__runner_t *runner, cake_slice_t effects)
             cake__outflow_end(shard_state);
         if (effect.type == CAKE__EFFECT_FLUSH && effect.db == shard_state->inflow.db)
             cake__inflow_abandon(shard_state);
-        renames |= effect.type == CAKE__EFFECT_RENAME &&
-                   (is_queued(runner, effect.db, effect.key) || is_queued(runner, effect.other_db, effect.name));
+        has_transfer |= effect.type == CAKE__EFFECT_RENAME &&
+                        (is_queued(runner, effect.db, effect.key) || is_queued(runner, effect.other_db, effect.name));
+        has_transfer |= effect.type == CAKE__EFFECT_COPY && is_queued(runner, effect.db, effect.key);
     }
     if (shard_state->outflow.move.id != 0)
-        queue_effects(runner, effects, renames);
+        queue_effects(runner, effects, has_transfer);
     if (shard_state->outflow.blocks.err != 0 || runner->context.phase.now_ns >= shard_state->outflow.move.expires_ns)
         cake__outflow_end(shard_state);
 }

@@ -126,6 +126,19 @@ static void a_prepared_command_on_a_whole_database_locks_the_shard(void **state)
     test_close(&site.test);
 }
 
+/* A node of an earlier version may receive the prepared effects in a snapshot. */
+static void a_prepared_copy_contains_its_value(void **state)
+{
+    site_t site;
+    (void)open_sharded_site(&site);
+    cake__runner_t *runner = server_on(&site, 1)->consistent.home.runner;
+    assert_int_equal(call_home(&site, (cake__envelope_t){CAKE__VERB_RUN}, "SETBIT a 80000 1\r\n").refusal,
+                     CAKE__ACCEPTED);
+    assert_int_equal(call_home(&site, prepare(ID, CAKE__HOME), "COPY a b\r\n").refusal, CAKE__ACCEPTED);
+    assert_in_range(cake__shard_state_prepared_effects(runner, ID).len, 10000, 10100);
+    test_close(&site.test);
+}
+
 static void a_catalog_omits_the_values_that_have_not_changed(void **state)
 {
     site_t site;
@@ -412,6 +425,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(an_uncommitted_decision_does_not_reach_the_other_shards),
         cmocka_unit_test(a_prepared_command_on_a_whole_database_locks_the_shard),
+        cmocka_unit_test(a_prepared_copy_contains_its_value),
         cmocka_unit_test(a_catalog_omits_the_values_that_have_not_changed),
         cmocka_unit_test(the_moves_cannot_be_paused_before_all_nodes_know_shards),
         cmocka_unit_test(a_pause_waits_until_a_new_home_group_has_settled),

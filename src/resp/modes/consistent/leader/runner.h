@@ -55,6 +55,7 @@ typedef struct cake__runner {
     size_t entry_bytes;
     const cake__executor_t *executor;
     uint64_t max_string_bytes; /* The dataset gets this limit while all nodes accept the entries for it. */
+    bool has_copy_effect;      /* All nodes can apply the effect COPY. */
     bool is_durable;           /* The log and the snapshots of this node are on a disk. */
     uint64_t number;           /* The dataset included the effects up to this number before the current request. */
     bool is_on_worker;

@@ -96,7 +96,8 @@ static void a_pipeline_ends_when_its_effects_fill_an_entry(void **state)
     open_led_site(&site);
     assert_reply(&site, 1, "SETRANGE a 2999 x\r\n", ":3000\r\n");
     site.test.nodes[1].groups->peers->limits.batch_bytes = 1000;
-    const pipeline_t pipeline = send_commands(&site, 2, "COPY a b\r\nCOPY a c\r\nCOPY a d\r\nCOPY a e\r\nCOPY a f\r\n");
+    const pipeline_t pipeline =
+        send_commands(&site, 2, "BITOP OR b a\r\nBITOP OR c a\r\nBITOP OR d a\r\nBITOP OR e a\r\nBITOP OR f a\r\n");
     assert_int_equal(pipeline.count, 3);
     assert_reply(&site, 2, "DBSIZE\r\n", ":4\r\n");
     test_close(&site.test);
@@ -135,33 +136,32 @@ static void a_request_waits_for_small_units_that_delete_expired_fields(void **st
     test_close(&site.test);
 }
 
-/* Returns the newest type among the effects of a command that pads a string with 2 MB of zeros. */
-static cake__effect_type_t pad_string(site_t *site)
+/* Returns the newest type among the effects of the command. */
+static cake__effect_type_t newest_effect(site_t *site, const char *command, const char *reply)
 {
     const cake__raft_log_t *log = &redis_group_on(site, 1)->replica->raft.log;
-    cake__effect_type_t newest = CAKE__EFFECT_SET;
     cake__group_request_t request;
     cake__group_outcome_t outcome;
-    cake__effect_t effect = {.db = 0};
     uint64_t time_ms;
-    assert_int_equal(send_commands(site, 1, "DEL a\r\n").err, 0);
-    assert_reply(site, 1, "SETRANGE a 1999999 x\r\n", ":2000000\r\n");
+    assert_reply(site, 1, command, reply);
     assert_true(cake__group_entry_decode(cake__raft_log_at(log, log->last), &request, &time_ms));
     assert_true(cake__group_outcome_decode(request.items, &outcome));
     assert_true(outcome.effects.len > 0);
-    for (cake__reader_t reader = cake__reader(outcome.effects.data, outcome.effects.len);
-         cake__effect_read(&reader, &effect);)
-        newest = effect.type > newest ? effect.type : newest;
-    return newest;
+    return cake__effects_newest_type(outcome.effects);
 }
 
 static void a_mixed_cluster_gets_only_the_effects_of_earlier_versions(void **state)
 {
     site_t site = {0};
     open_led_site(&site);
-    assert_int_equal(pad_string(&site), CAKE__EFFECT_EXTEND);
-    site.test.nodes[1].groups->node->version.features &= ~(UINT64_C(1) << CAKE__FEATURE_RANGES);
-    assert_in_range(pad_string(&site), CAKE__EFFECT_COMMIT, CAKE__EFFECT_AUTHOR);
+    uint64_t *features = &site.test.nodes[1].groups->node->version.features;
+    assert_int_equal(newest_effect(&site, "SETRANGE a 1999999 x\r\n", ":2000000\r\n"), CAKE__EFFECT_EXTEND);
+    assert_int_equal(newest_effect(&site, "COPY a b\r\n", ":1\r\n"), CAKE__EFFECT_COPY);
+    *features &= ~(UINT64_C(1) << CAKE__FEATURE_PIPELINES);
+    assert_in_range(newest_effect(&site, "COPY a c\r\n", ":1\r\n"), CAKE__EFFECT_COMMIT, CAKE__EFFECT_TRIM);
+    *features &= ~(UINT64_C(1) << CAKE__FEATURE_RANGES);
+    assert_in_range(newest_effect(&site, "SETRANGE d 1999999 x\r\n", ":2000000\r\n"), CAKE__EFFECT_COMMIT,
+                    CAKE__EFFECT_AUTHOR);
     test_close(&site.test);
 }
 
@@ -170,8 +170,8 @@ static int publish_features(void *node)
     return cake__features_publish(node);
 }
 
-/* Node 3 returns without its replica and the feature RANGES. Returns how many snapshots it then receives. */
-static uint64_t downgrade_after(const char *commands)
+/* Node 3 returns without its replica and the feature. Returns how many snapshots it then receives. */
+static uint64_t downgrade_after(const char *commands, cake__feature_t feature)
 {
     site_t site = {0};
     open_led_site(&site);
@@ -181,7 +181,7 @@ static uint64_t downgrade_after(const char *commands)
     disk_lose(&site.test.nodes[3].snapshots);
     restart(&site.test.voting, 3);
     cake_node_t *node = site.test.voting.cluster.members[3].node;
-    node->version.features &= ~(UINT64_C(1) << CAKE__FEATURE_RANGES);
+    node->version.features &= ~(UINT64_C(1) << feature);
     assert_int_equal(cake__run_on_loop(node->env, publish_features, node), 0);
     wait_ms(&site.test, 5000);
     open_redis(&site, 3);
@@ -194,8 +194,10 @@ static uint64_t downgrade_after(const char *commands)
 
 static void a_downgraded_member_gets_a_snapshot_instead_of_new_effects(void **state)
 {
-    assert_int_equal(downgrade_after("RPUSH list a b c d\r\nLTRIM list 1 2\r\n"), 1);
-    assert_int_equal(downgrade_after("SET key value\r\n"), 0);
+    assert_int_equal(downgrade_after("RPUSH list a b c d\r\nLTRIM list 1 2\r\n", CAKE__FEATURE_RANGES), 1);
+    assert_int_equal(downgrade_after("RPUSH list a b c d\r\nLTRIM list 1 2\r\n", CAKE__FEATURE_PIPELINES), 0);
+    assert_int_equal(downgrade_after("SETBIT a 80000 1\r\nCOPY a b\r\nRENAME b a\r\n", CAKE__FEATURE_PIPELINES), 1);
+    assert_int_equal(downgrade_after("SET key value\r\n", CAKE__FEATURE_RANGES), 0);
 }
 
 static void a_split_group_serves_reads_and_rejects_writes(void **state)

@@ -159,6 +159,7 @@ cake__execution_outcome_t cake__consistent_execute(cake__executor_t *executor, c
             cake__runner_use_dbs(shard->runner, consistent->context, consistent->dbs);
         shard->dbs_version = consistent->dbs_version;
         shard->runner->direct.has_ranges = cake__store_understands(consistent->store, CAKE__FEATURE_RANGES);
+        shard->runner->has_copy_effect = cake__store_understands(consistent->store, CAKE__FEATURE_PIPELINES);
     }
     shard->runner->number = execution->number;
     const cake__execution_outcome_t outcome = cake__runner_execute(shard->runner, execution);
@@ -173,12 +174,19 @@ static void on_executor_idle(cake__executor_t *executor)
     cake__resp_context_check_closed(cake__shard_of(executor)->consistent->context);
 }
 
+static bool need_feature(cake_slice_t effects, cake__feature_t feature)
+{
+    CAKE_ASSERT(feature == CAKE__FEATURE_RANGES || feature == CAKE__FEATURE_PIPELINES);
+    return cake__effects_newest_type(effects) >=
+           (feature == CAKE__FEATURE_RANGES ? CAKE__EFFECT_SLOW : CAKE__EFFECT_COPY);
+}
+
 static const cake__executor_t executor_callbacks = {.execute = cake__consistent_execute,
                                                     .on_committed = cake__notices_note,
                                                     .on_skipped = cake__notices_skip,
                                                     .wants_effects = cake__notices_are_wanted,
                                                     .is_client_write = cake__is_client_write,
-                                                    .need_ranges = cake__effects_need_ranges,
+                                                    .need_feature = need_feature,
                                                     .abridge = cake__notices_abridge,
                                                     .on_reset = cake__notices_reset,
                                                     .on_idle = on_executor_idle};
