@@ -189,6 +189,30 @@ bool cake__group_reply_decode(cake_slice_t bytes, cake__group_reply_t *out)
     return reader.err == 0;
 }
 
+void cake__group_echo_encode(const cake__group_echo_t *echo, cake__buf_t *out)
+{
+    const uint64_t numbers[] = {echo->round, echo->term,         echo->member, echo->is_granted,
+                                echo->index, echo->config_index, echo->wall_ms};
+    cake__put_u64(out, echo->run);
+    for (size_t i = 0; i < CAKE_COUNT_OF(numbers); i++)
+        cake__put_varint(out, numbers[i]);
+}
+
+bool cake__group_echo_decode(cake_slice_t bytes, cake__group_echo_t *out)
+{
+    cake__reader_t reader = cake__reader(bytes.data, bytes.len);
+    out->run = cake__get_u64(&reader);
+    out->round = cake__get_varint(&reader);
+    out->term = cake__get_varint(&reader);
+    out->member = cake__get_varint(&reader);
+    const uint8_t is_granted = cake__get_u8(&reader);
+    out->is_granted = is_granted == 1;
+    out->index = cake__get_varint(&reader);
+    out->config_index = cake__get_varint(&reader);
+    out->wall_ms = cake__get_varint(&reader);
+    return reader.err == 0 && is_granted <= 1;
+}
+
 void cake__group_status_encode(const cake__group_status_t *status, cake__buf_t *out)
 {
     cake__put_u8(out, (uint8_t)status->standing);

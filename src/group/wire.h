@@ -153,6 +153,18 @@ typedef struct cake__group_request {
     bool is_windowed;
 } cake__group_request_t;
 
+/* An ECHO record answers a PROBE, and repeats its run and its round (replica_reads.h). */
+typedef struct cake__group_echo {
+    uint64_t run;
+    uint64_t round;
+    uint64_t term;
+    cake__raft_id_t member;
+    bool is_granted; /* Only the leader grants a read, and sets the remaining members. */
+    uint64_t index;
+    uint64_t config_index;
+    uint64_t wall_ms;
+} cake__group_echo_t;
+
 /* In the log, this struct replaces the items of an executed request. */
 typedef struct cake__group_outcome {
     uint64_t number;
@@ -220,6 +232,8 @@ void cake__group_outcome_encode(const cake__group_outcome_t *outcome, cake__buf_
 bool cake__group_outcome_decode(cake_slice_t bytes, cake__group_outcome_t *out);
 void cake__group_reply_encode(const cake__group_reply_t *reply, cake__buf_t *out);
 bool cake__group_reply_decode(cake_slice_t bytes, cake__group_reply_t *out);
+void cake__group_echo_encode(const cake__group_echo_t *echo, cake__buf_t *out);
+bool cake__group_echo_decode(cake_slice_t bytes, cake__group_echo_t *out);
 void cake__group_status_encode(const cake__group_status_t *status, cake__buf_t *out);
 bool cake__group_status_decode(cake_slice_t bytes, cake__group_status_t *out);
 

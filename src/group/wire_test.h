@@ -8,11 +8,12 @@
 /* Returns how many decoders have accepted the bytes. */
 static inline unsigned check_group_records(cake_slice_t bytes)
 {
-    cake__buf_t encoded[5];
+    cake__buf_t encoded[6];
     cake__group_descriptor_t descriptor;
     cake__group_heartbeat_t heartbeat;
     cake__group_request_t request;
     cake__group_reply_t reply;
+    cake__group_echo_t echo;
     cake__group_status_t status;
     unsigned accepted = 0;
     for (size_t i = 0; i < CAKE_COUNT_OF(encoded); i++)
@@ -25,6 +26,8 @@ static inline unsigned check_group_records(cake_slice_t bytes)
         cake__group_request_encode(&request, &encoded[accepted++]);
     if (cake__group_reply_decode(bytes, &reply))
         cake__group_reply_encode(&reply, &encoded[accepted++]);
+    if (cake__group_echo_decode(bytes, &echo))
+        cake__group_echo_encode(&echo, &encoded[accepted++]);
     if (cake__group_status_decode(bytes, &status)) {
         cake__group_status_encode(&status, &encoded[accepted]);
         encoded[accepted++].len--;

@@ -21,16 +21,6 @@ typedef struct {
     uint64_t index; /* The leader has granted the round with this index, unless it is 0. */
 } round_t;
 
-typedef struct {
-    uint64_t round;
-    uint64_t term;
-    cake__raft_id_t member;
-    bool is_granted;
-    uint64_t index;
-    uint64_t config_index;
-    uint64_t wall_ms;
-} echo_t;
-
 static cake__replica_reads_t *reads_of(const cake_group_t *group)
 {
     return group->executor == NULL ? NULL : &group->executor->reads;
@@ -148,10 +138,10 @@ static bool is_replicating(const cake__raft_t *raft, uint16_t node_id)
     return false;
 }
 
-static echo_t make_echo(cake__group_replica_t *replica, uint16_t node_id, uint64_t round)
+static cake__group_echo_t make_echo(cake__group_replica_t *replica, uint16_t node_id, uint64_t round)
 {
     const cake__raft_t *raft = &replica->raft;
-    echo_t echo = {round, raft->hard.term, raft->self};
+    cake__group_echo_t echo = {.round = round, .term = raft->hard.term, .member = raft->self};
     if (!cake__replica_leads(replica) || replica->speculation == NULL)
         return echo;
     cake__clocks_refresh(replica->group->groups);
@@ -170,19 +160,16 @@ void cake__replica_reads_on_probe(cake_group_t *group, cake__group_peer_t *peer,
     const uint64_t run = cake__get_u64(&reader), round = cake__get_varint(&reader);
     if (replica == NULL || reader.err != 0)
         return;
-    const echo_t echo = make_echo(replica, peer->node_id, round);
+    cake__group_echo_t echo = make_echo(replica, peer->node_id, round);
+    echo.run = run;
     if (echo.is_granted && replica->speculation->announce_ns != 0) {
         replica->speculation->announce_ns = 0;
         (void)cake__replica_step(replica, (cake__raft_event_t){.kind = CAKE__RAFT_ANNOUNCE_COMMIT});
     }
-    const uint64_t numbers[] = {echo.round, echo.term,         echo.member, echo.is_granted,
-                                echo.index, echo.config_index, echo.wall_ms};
     cake__buf_t *out = cake__group_record_begin(peer, CAKE__GROUP_ECHO, group->id);
     if (out == NULL)
         return;
-    cake__put_u64(out, run);
-    for (size_t i = 0; i < CAKE_COUNT_OF(numbers); i++)
-        cake__put_varint(out, numbers[i]);
+    cake__group_echo_encode(&echo, out);
     cake__group_record_end(peer);
 }
 
@@ -200,7 +187,7 @@ static bool has_configuration(const cake__raft_t *raft, uint64_t index)
 }
 
 /* An echo also covers the earlier rounds, because it was sent after their calls began. */
-static void take_echo(cake_group_t *group, cake__replica_reads_t *reads, const echo_t *echo)
+static void take_echo(cake_group_t *group, cake__replica_reads_t *reads, const cake__group_echo_t *echo)
 {
     const cake__group_replica_t *replica = cake__group_active(group);
     if (cake__list_is_empty(&reads->rounds) || echo->round < round_at(reads->rounds.next)->number ||
@@ -229,17 +216,9 @@ static void take_echo(cake_group_t *group, cake__replica_reads_t *reads, const e
 
 void cake__replica_reads_on_echo(cake_group_t *group, const cake__group_peer_t *peer, cake_slice_t body)
 {
-    cake__reader_t reader = cake__reader(body.data, body.len);
-    const uint64_t run = cake__get_u64(&reader);
-    echo_t echo = {.round = cake__get_varint(&reader)};
-    echo.term = cake__get_varint(&reader);
-    echo.member = cake__get_varint(&reader);
-    echo.is_granted = cake__get_varint(&reader) != 0;
-    echo.index = cake__get_varint(&reader);
-    echo.config_index = cake__get_varint(&reader);
-    echo.wall_ms = cake__get_varint(&reader);
-    if (reader.err == 0 && reads_of(group) != NULL && run == group->groups->wal->position.run &&
-        cake__raft_node_of(echo.member) == peer->node_id)
+    cake__group_echo_t echo;
+    if (cake__group_echo_decode(body, &echo) && reads_of(group) != NULL &&
+        echo.run == group->groups->wal->position.run && cake__raft_node_of(echo.member) == peer->node_id)
         take_echo(group, reads_of(group), &echo);
 }
 
@@ -268,7 +247,7 @@ static void send_probe(cake_group_t *group, cake__raft_id_t member, uint64_t rou
 {
     cake__group_replica_t *replica = group->replica;
     if (member == replica->raft.self) {
-        const echo_t echo = make_echo(replica, group->groups->node->id, round);
+        const cake__group_echo_t echo = make_echo(replica, group->groups->node->id, round);
         take_echo(group, reads_of(group), &echo);
         return;
     }
