@@ -337,6 +337,16 @@ static void a_new_member_gets_the_log_if_snapshots_fail(void **state)
     close_test(&test);
 }
 
+static void a_new_member_gets_the_log_while_a_backup_holds_the_snapshot(void **state)
+{
+    heap_test_t test = {0};
+    open_test(&test);
+    (void)run_verb(&test, 'a', 30);
+    replica_of(&test, 1)->speculation->hold_ns = CAKE_NEVER;
+    replace_third_replica(&test);
+    close_test(&test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -348,6 +358,7 @@ int main(void)
         cmocka_unit_test(a_follower_applies_slow_effects_on_a_worker),
         cmocka_unit_test(a_new_member_gets_a_snapshot_instead_of_a_long_log),
         cmocka_unit_test(a_new_member_gets_the_log_if_snapshots_fail),
+        cmocka_unit_test(a_new_member_gets_the_log_while_a_backup_holds_the_snapshot),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -225,6 +225,15 @@ static void a_local_read_needs_no_round_trip(void **state)
     assert_contains(&reading->reader, "CLIENT MAX-STALENESS -1", "-ERR the staleness must be");
 }
 
+/* A recovery from a lost majority starts a new history, whose log may lack the confirmed writes. */
+static void a_confirmation_of_an_earlier_history_allows_no_local_read(void **state)
+{
+    reading_t *reading = *state;
+    accept_staleness(reading, &reading->reader);
+    server_on(&reading->site, 2)->consistent.home.executor.reads.history--;
+    assert_true(count_round_trips(reading, &reading->reader, "GET k", ONE) > 0);
+}
+
 static void a_node_that_is_cut_off_reads_locally_only_within_the_bound(void **state)
 {
     reading_t *reading = *state;
@@ -326,6 +335,7 @@ int main(void)
         OF_THREE(a_follower_leaves_the_deletion_of_an_expired_key_to_the_leader),
         OF_THREE(the_leader_learns_which_keys_a_follower_has_read),
         OF_THREE(a_local_read_needs_no_round_trip),
+        OF_THREE(a_confirmation_of_an_earlier_history_allows_no_local_read),
         OF_THREE(a_node_that_is_cut_off_reads_locally_only_within_the_bound),
         OF_THREE(a_local_read_sees_the_writes_of_its_connection),
         OF_THREE(a_local_read_on_the_leader_sees_no_uncommitted_write),

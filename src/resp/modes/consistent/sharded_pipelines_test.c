@@ -471,6 +471,26 @@ static void a_follower_does_not_read_a_locked_key(void **state)
     test_close(&site.test);
 }
 
+/* No budget limits the time that a follower would need to load the locks. */
+static void a_follower_leaves_its_reads_to_the_leader_during_a_large_transaction(void **state)
+{
+    site_t site;
+    char command[96];
+    open_shards(&site);
+    const cake__runner_t *leader = shard_led_by(&site, 2, 2)->runner;
+    (void)snprintf(command, sizeof command, "EVAL redis.call([[SET]],KEYS[1],([[x]]):rep(3e5)) 1 %s\r\n",
+                   key_on(&site, 2, 0).text);
+    const cake__envelope_t prepare = {CAKE__VERB_PREPARE, .id = LOCK_ID, .patience_ms = 60000};
+    assert_int_equal(call_shard(&site, shard_led_by(&site, 2, 1), prepare, command).refusal, CAKE__ACCEPTED);
+    wait_ms(&site.test, 200);
+    const uint64_t commands = leader->command_count;
+    test_pipeline_t *pipeline = new_reads(&site);
+    queue_command(pipeline, "GET %s", key_on(&site, 2, 1).text);
+    assert_replies(&site, pipeline, "$-1;");
+    assert_int_equal(leader->command_count, commands + 1);
+    test_close(&site.test);
+}
+
 /* The source of a transfer runs DUMP without a user. */
 static void a_pipelined_command_on_several_shards_needs_its_rights(void **state)
 {
@@ -636,6 +656,7 @@ int main(void)
         cmocka_unit_test(a_pipelined_command_on_several_shards_needs_its_rights),
         cmocka_unit_test(the_units_of_a_bundle_stop_at_maxmemory),
         cmocka_unit_test(a_follower_does_not_read_a_locked_key),
+        cmocka_unit_test(a_follower_leaves_its_reads_to_the_leader_during_a_large_transaction),
         cmocka_unit_test(the_units_of_a_pipeline_without_a_majority_fail_together),
         cmocka_unit_test(replies_that_wait_in_a_route_count_as_client_memory),
         cmocka_unit_test(a_blocking_read_in_a_pipeline_waits_for_its_entry),
