@@ -67,9 +67,12 @@ bool cake__disk_has(const cake__trial_node_t *node, const cake__op_t *op)
 }
 
 /* The last checker stops a node. The other nodes may then remove that node, after which it is no longer a replica. */
-static bool may_be_removed_at_end(const cake__trial_node_t *node)
+static bool is_removed_at_end(const cake__trial_node_t *node, const cake__trial_node_t *writer)
 {
-    return node->trial->is_last_round && node->trial->plan.forget_after_ms != 0 && node->state != CAKE__IS_UP;
+    if (!node->trial->is_last_round || node->state == CAKE__IS_UP || node == writer || writer->store == NULL)
+        return false;
+    const cake__peer_t *peer = cake__peer_find(writer->store, node->id);
+    return peer == NULL || !peer->is_replica;
 }
 
 /* How many disks of a data centre (or of all) have the write. *of: how many replicas there are. */
@@ -81,7 +84,7 @@ static uint32_t count_holders(const cake__trial_t *trial, const cake__op_t *op, 
         const cake__trial_node_t *node = trial->nodes[i];
         if (center != EVERYWHERE && node->center != center)
             continue;
-        *of += i < replicas(trial) && !may_be_removed_at_end(node);
+        *of += i < replicas(trial) && !is_removed_at_end(node, cake__writer_of(op));
         count += cake__disk_has(node, op);
     }
     if (trial->shards != NULL)
