@@ -1,6 +1,7 @@
 /* pipeline.c sends the units of a pipeline in rounds, and returns their replies in order. See pipeline.h. */
 #include "resp/modes/consistent/routing/pipeline.h"
 
+#include "group/group.h"
 #include "resp/protocol/reply_reader.h"
 #include "store/frontend.h"
 
@@ -105,9 +106,13 @@ static void fail_unreachable_units(cake__routing_t *route)
     collect_replies(route);
 }
 
-static bool is_timeout(int err)
+/* These errors can also arrive immediately, and the other units have not waited then. */
+static bool is_timeout(const cake__routing_t *route, int err)
 {
-    return err == CAKE_ENOTENOUGHNODES || err == CAKE_EUNCERTAIN;
+    const cake__consistent_t *consistent = route->consistent;
+    return (err == CAKE_ENOTENOUGHNODES || err == CAKE_EUNCERTAIN) &&
+           cake__now_ns(consistent->store->env) - route->start_ns >=
+               consistent->groups->options.timeout_ms / 2 * CAKE_NS_PER_MS;
 }
 
 /* The parts release their results, because the route may be idle for as long as its client reads nothing. */
@@ -123,7 +128,7 @@ static void end_round(cake__routing_t *route)
         part->traces = cake__reader(part->result.traces.data, part->result.traces.len);
         if (part->err == 0 && part->result.replies.len > 0)
             cake__put_bytes(&route->uses, part->result.uses.data, part->result.uses.len);
-        route->has_timed_out |= part->count > 0 && is_timeout(part->err);
+        route->has_timed_out |= part->count > 0 && is_timeout(route, part->err);
     }
     collect_replies(route);
     if (route->has_timed_out)
@@ -217,7 +222,7 @@ static void on_child_result(int err, cake_slice_t bytes, void *arg)
     const cake_slice_t trace = cake__get_string(&traces, SIZE_MAX), reply = cake__get_string(&replies, SIZE_MAX);
     if (err == 0)
         adopt_uses(route, child, result.uses);
-    route->has_timed_out |= is_timeout(err);
+    route->has_timed_out |= is_timeout(route, err);
     if ((child->limits & CAKE__BUNDLE) != 0) {
         end_bundle(child, err, trace, reply);
     } else if (err == CAKE_EBUSY && child->limits != 0) {
