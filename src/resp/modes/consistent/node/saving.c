@@ -34,8 +34,10 @@ void cake__saving_follow(cake__shard_t *shard, const cake__dataset_t *dataset)
     if (request != shard->snapshot_request)
         shard->snapshot_number = shard->noted;
     shard->snapshot_request = request;
-    if (cake__executor_report_snapshots(&shard->executor, &report))
+    if (cake__executor_report_snapshots(&shard->executor, &report)) {
         shard->owes_snapshot = report.number < shard->snapshot_number && !report.has_failed;
+        shard->has_failed_snapshot = report.has_failed;
+    }
     cake__executor_request_snapshot(&shard->executor, shard->snapshot_number);
 }
 
@@ -52,29 +54,43 @@ uint64_t cake__saving_last_time(const cake__consistent_t *consistent)
     return (stored_ms != 0 ? stored_ms : consistent->context->runtime.started_ms) / 1000;
 }
 
-bool cake__saving_has_failed(const cake__consistent_t *consistent)
-{
-    return reported_snapshots(consistent)->has_failed != 0;
-}
-
-static bool owes_snapshot(const cake__snapshot_status_t *snapshots, uint64_t request)
-{
-    return snapshots->number < request && snapshots->has_failed == 0;
-}
-
-/* A shard without a leader cannot receive the request, so the save does not wait for that shard. */
-static bool does_any_shard_owe_snapshot(const cake__consistent_t *consistent)
+static bool is_any_local_shard(const cake__consistent_t *consistent, bool (*matches)(const cake__shard_t *shard))
 {
     if (consistent->dbs == 0)
         return false;
     CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
     {
-        if (shard->number != CAKE__HOME && cake__executor_quorum(&shard->executor) != 0 &&
-            cake__shard_is_ready(shard) &&
-            (shard->owes_snapshot || shard->snapshot_request < consistent->status.snapshot_request))
+        if (shard->number != CAKE__HOME && cake__executor_quorum(&shard->executor) != 0 && matches(shard))
             return true;
     }
     return false;
+}
+
+static bool lacks_request(const cake__shard_t *shard)
+{
+    return shard->snapshot_request < shard->consistent->status.snapshot_request;
+}
+
+/* A shard without a leader cannot receive the request. Its save counts as failed until then, so that no client waits
+ * forever. */
+static bool has_shard_failed(const cake__shard_t *shard)
+{
+    return shard->has_failed_snapshot || (lacks_request(shard) && !cake__shard_is_ready(shard));
+}
+
+static bool is_shard_saving(const cake__shard_t *shard)
+{
+    return (shard->owes_snapshot || lacks_request(shard)) && !has_shard_failed(shard);
+}
+
+bool cake__saving_has_failed(const cake__consistent_t *consistent)
+{
+    return reported_snapshots(consistent)->has_failed != 0 || is_any_local_shard(consistent, has_shard_failed);
+}
+
+static bool owes_snapshot(const cake__snapshot_status_t *snapshots, uint64_t request)
+{
+    return snapshots->number < request && snapshots->has_failed == 0;
 }
 
 static void put_duration(cake__buf_t *text, const char *name, bool is_known, uint64_t ms)
@@ -90,7 +106,7 @@ void cake__saving_put_info(const cake__consistent_t *consistent, cake__buf_t *te
     const cake__snapshot_status_t *snapshots = reported_snapshots(consistent);
     const bool is_in_progress = snapshots->is_saving != 0 || owes_snapshot(snapshots, status->snapshot_request) ||
                                 owes_snapshot(&status->snapshots, status->snapshot_request) ||
-                                does_any_shard_owe_snapshot(consistent);
+                                is_any_local_shard(consistent, is_shard_saving);
     if (consistent->dbs != 0)
         cake__info_put(text, "rdb_changes_since_last_save", status->changes);
     cake__info_put(text, "rdb_bgsave_in_progress", is_in_progress);

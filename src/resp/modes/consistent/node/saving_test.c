@@ -170,6 +170,11 @@ static void a_save_ends_only_after_the_local_replicas_of_the_shards(void **state
     replica->is_saving = false;
     wait_for_save(&site, &client);
     assert_true(replica->report.save_count > 0);
+    assert_contains(&client, "INFO persistence", "rdb_last_bgsave_status:ok");
+    replica->snapshot_ns = CAKE_NEVER; /* The replica behaves as if its snapshot had failed. */
+    assert_answer(&client, "BGSAVE", STARTED);
+    wait_ms(&site.test, 3000);
+    assert_contains(&client, "INFO persistence", "rdb_last_bgsave_status:err");
     client_close(&client);
     test_close(&site.test);
 }

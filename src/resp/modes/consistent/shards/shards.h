@@ -106,6 +106,7 @@ typedef struct cake__shard {
     uint64_t snapshot_request; /* The home group's latest BGSAVE has stored this value (saving.c). */
     uint64_t snapshot_number;  /* The local replica owes a snapshot with the effects up to this number. */
     bool owes_snapshot;        /* That snapshot was neither stored nor failing at the latest tick. */
+    bool has_failed_snapshot;  /* The local replica could not store its latest snapshot. */
 
     cake__mover_t mover;
     uint64_t review_ns;    /* The resolver looks at the commit records again at this time. */
