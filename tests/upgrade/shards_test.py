@@ -156,7 +156,7 @@ def test_downgrade_after_a_copy_and_a_snapshot(cluster):
     """The released version cannot apply the log entry of a large COPY, so the manual requires BGSAVE."""
     nodes = start_released(cluster)
     restart_all(nodes, DATACAKE)
-    client, value = Client(nodes[0]), STRINGS["string:999"]
+    client, value = Client(nodes[0]), STRINGS["string:999"] * 50
     for db in 0, 1:
         assert client("SELECT", db) == client("SET", "{tag}a", value) == b"OK"
         assert client("COPY", "{tag}a", "{tag}b") == 1

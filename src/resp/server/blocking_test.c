@@ -177,7 +177,7 @@ static void keys_that_arrive_whole_serve_the_first_clients(void **state)
 /* The log has only a reference to the source of such a copy. */
 static void a_large_copy_serves_all_clients(void **state)
 {
-    change(*state, "EVAL \"for i = 1, 1000 do redis.call('RPUSH', 'spare', i) end\" 0");
+    change(*state, "EVAL \"for i = 1, 3000 do redis.call('RPUSH', 'spare', i) end\" 0");
     add_workers(*state, 2, 3, "BLPOP jobs 0");
     assert_wakes(*state, "COPY spare jobs", 3, "xxx");
 }

@@ -102,6 +102,7 @@ static int transfer_key(cake__dataset_t *dataset, const cake__effect_t *effect)
     cake__object_t *source = cake__dataset_find(dataset, source_db, effect->name);
     if (source == NULL || cake__dataset_find(dataset, effect->db, effect->key) != NULL)
         return CAKE_ECORRUPT;
+    dataset->cloned_bytes += effect->type == CAKE__EFFECT_COPY ? cake__object_bytes(source) : 0;
     if (cake__object_has_body(source) && effect->type == CAKE__EFFECT_COPY)
         return cake__steps_clone(dataset, source, effect->db, effect->key);
     if (cake__object_has_body(source))

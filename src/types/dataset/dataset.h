@@ -22,6 +22,9 @@
 #include "types/dataset/key_table.h"
 #include "types/encoding/slot.h"
 
+/* Cloning this many bytes takes about as long as any other change. */
+#define CAKE__CLONED_BYTES_PER_STEP 256u
+
 #define CAKE__DATASET_META     16u /* This hidden database holds scripts, functions, settings and subscriptions. */
 #define CAKE__DATASET_DBS      (CAKE__DATASET_META + 1)
 #define CAKE__DELETION_BUCKETS 4096u
@@ -73,6 +76,7 @@ typedef struct cake__dataset {
 
     /* The changes have copied or hashed about this many bytes that their effects do not contain. The sum only grows. */
     uint64_t unlogged_bytes;
+    uint64_t cloned_bytes; /* The effect COPY has duplicated this much data since the latest snapshot began. */
     uint64_t wasted_bytes; /* The undo log holds this much of strings and flat collections that were never committed. */
 
     cake_slice_t pinned; /* See cake__dataset_pin. */

@@ -33,7 +33,7 @@ cake__dataset_view_t *cake__dataset_freeze(cake__dataset_t *dataset)
             return NULL;
         }
     }
-    dataset->unsaved_count = 0;
+    dataset->unsaved_count = dataset->cloned_bytes = 0;
     dataset->frozen_version = dataset->highest_version;
     dataset->garbage.pages.epoch++;
     memset(dataset->garbage.hold.bytes, 0, sizeof dataset->garbage.hold.bytes);

@@ -249,6 +249,8 @@ int cake__steps_clone(cake__dataset_t *dataset, const cake__object_t *source, un
             return CAKE_ENOMEM;
         }
     }
+    /* The commit then frees more garbage than the clone will become. */
+    dataset->steps_without_undo += (size_t)(cake__object_bytes(clone) / CAKE__CLONED_BYTES_PER_STEP);
     return cake__steps_exchange(dataset, db, NULL, clone);
 }
 

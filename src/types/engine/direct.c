@@ -9,10 +9,9 @@
 #define SKIPPED_MAX 256u /* Expiry looks past this many keys that are locked or belong to other shards. */
 
 /* Copying, comparing or hashing this many bytes takes about as long as an operation. */
-#define BYTES_PER_OPERATION        1024u
-#define TRIMMED_PER_OPERATION      4u   /* Trimming this many items of a list or a stream takes about as long. */
-#define FLAT_BYTES_PER_OPERATION   256u /* Searching and copying this much of a flat collection takes about as long. */
-#define CLONED_BYTES_PER_OPERATION 256u /* Copying this much to fresh memory takes about as long. */
+#define BYTES_PER_OPERATION      1024u
+#define TRIMMED_PER_OPERATION    4u   /* Trimming this many items of a list or a stream takes about as long. */
+#define FLAT_BYTES_PER_OPERATION 256u /* Searching and copying this much of a flat collection takes about as long. */
 
 bool cake__direct_spend(cake__txn_t *txn, size_t operations)
 {
@@ -408,12 +407,13 @@ static void copy_members(cake__txn_t *txn, const cake__object_t *source, cake_sl
         cake__direct_expire(txn, key, cake__object_expiry(source));
 }
 
-/* A command logs only its first large copy by reference, so the limit of its effects still bounds its memory. */
 void cake__direct_copy(cake__txn_t *txn, const cake__object_t *source, unsigned source_db, cake_slice_t key)
 {
-    if (txn->direct->may_log_copy && cake__object_has_body(source)) {
-        txn->direct->may_log_copy = false;
-        if (spend_unlogged(txn, (size_t)(cake__object_bytes(source) / CLONED_BYTES_PER_OPERATION)))
+    cake__direct_t *direct = txn->direct;
+    const uint64_t bytes = cake__object_bytes(source);
+    if (bytes >= direct->clone_min_bytes && bytes <= direct->clone_max_bytes) {
+        direct->clone_max_bytes -= bytes;
+        if (spend_unlogged(txn, (size_t)(bytes / CAKE__CLONED_BYTES_PER_STEP)))
             cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_COPY, .key = key, .name = cake__object_key(source),
                                                       .other_db = source_db});
     } else if (source->kind == CAKE__KEY_STRING) {

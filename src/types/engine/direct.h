@@ -45,12 +45,14 @@ typedef struct cake__direct {
     bool is_overdue;
     /* Unless it is 0, this limit for strings replaces the store's, and one such string fits into the effects. */
     uint64_t max_string_bytes;
+    /* The current command may copy a value whose size is in this range with the effect COPY, which lowers the
+     * maximum. Any other copy is logged with its contents. */
+    uint64_t clone_min_bytes, clone_max_bytes;
     const char *full_disk;  /* If the disk is full, a command that may add data fails with this error. */
     bool is_full;           /* The dataset is over its memory limit, and the current command has not begun to write. */
     bool keeps_idle_times;  /* Looking up a key does not count as a use. */
     bool counts_uses;       /* The eviction policy is LFU. */
     bool has_ranges;        /* All nodes understand the effects that require the feature RANGES. */
-    bool may_log_copy;      /* The current command may still use the effect COPY. */
     const void *used_key;   /* The current command has counted a use of the key at this address. */
     uint64_t use_count;     /* This counter stands in for the random numbers of LFU. */
     uint64_t script_uses;   /* This counter orders the stored scripts for eviction. */

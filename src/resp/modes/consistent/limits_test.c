@@ -70,14 +70,44 @@ static void a_short_command_logs_little_whatever_the_size_of_its_value(void **st
     close_equal_site(&site);
 }
 
-/* The size of the effects limits the memory of a script. */
-static void a_script_logs_only_its_first_copy_by_reference(void **state)
+/* A replay would otherwise have to repeat any number of copies, because they hardly lengthen the log. */
+static void the_clones_between_two_snapshots_are_limited(void **state)
 {
     site_t site = {0};
     open_led_site(&site);
-    assert_reply(&site, 1, "SETRANGE a 99999 x\r\n", ":100000\r\n");
-    assert_in_range(logged_bytes(&site, "EVAL \"for i = 1, 3 do redis.call('COPY', 'a', i) end\" 0\r\n", "$-1\r\n"),
-                    200000, 201000);
+    assert_reply(&site, 1, "SETRANGE a 999999 x\r\n", ":1000000\r\n");
+    int clones = 0;
+    while (logged_bytes(&site, "COPY a b REPLACE\r\n", ":1\r\n") < 200)
+        assert_true(++clones < 100);
+    assert_true(clones > 60);
+    redis_group_on(&site, 1)->replica->is_snapshot_due = true;
+    assert_reply(&site, 1, "DEL b\r\n", ":1\r\n");
+    wait_ms(&site.test, 2000);
+    assert_in_range(logged_bytes(&site, "COPY a b\r\n", ":1\r\n"), 1, 200);
+    close_equal_site(&site);
+}
+
+static void clones_use_only_a_share_of_the_room_on_the_disk(void **state)
+{
+    site_t site = {0};
+    open_led_site(&site);
+    assert_reply(&site, 1, "SETRANGE a 999999 x\r\n", ":1000000\r\n");
+    for (int id = 1; id <= NODES; id++)
+        site.test.nodes[id].groups->peers->self->room_bytes = 12000000;
+    wait_ms(&site.test, 1000);
+    assert_in_range(logged_bytes(&site, "COPY a b\r\n", ":1\r\n"), 1, 200);
+    assert_true(logged_bytes(&site, "COPY a c\r\n", ":1\r\n") > 1000000);
+    close_equal_site(&site);
+}
+
+static void a_copy_frees_the_pages_of_the_copy_that_it_replaces(void **state)
+{
+    site_t site = {0};
+    open_led_site(&site);
+    repeat_command(&site, 3000, "'HSET', 'hash', i, ('v'):rep(130)");
+    for (int i = 0; i < 3; i++)
+        assert_reply(&site, 1, "COPY hash copy REPLACE\r\n", ":1\r\n");
+    assert_false(cake__garbage_exists(&dataset_on(&site, 1)->garbage));
     close_equal_site(&site);
 }
 
@@ -102,7 +132,7 @@ static void work_that_the_log_does_not_show_is_marked_if_all_nodes_know_the_mark
     runner_of(&site)->loop_budget = 400;
     assert_false(is_marked_slow(&site, "SET short 1\r\n", "+OK\r\n"));
     assert_true(is_marked_slow(&site, "DEL integers\r\n", ":1\r\n"));
-    assert_reply(&site, 1, "SETRANGE large 999999 x\r\n", ":1000000\r\n");
+    assert_reply(&site, 1, "SETRANGE large 1999 x\r\n", ":2000\r\n");
     assert_true(is_marked_slow(&site, "COPY large copy\r\n", ":1\r\n"));
     assert_true(is_marked_slow(&site, "LTRIM list 0 1\r\n", "+OK\r\n"));
     assert_true(is_marked_slow(&site, "SETRANGE new 50000 x\r\n", ":50001\r\n"));
@@ -245,7 +275,9 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_short_command_logs_little_whatever_the_size_of_its_value),
-        cmocka_unit_test(a_script_logs_only_its_first_copy_by_reference),
+        cmocka_unit_test(the_clones_between_two_snapshots_are_limited),
+        cmocka_unit_test(clones_use_only_a_share_of_the_room_on_the_disk),
+        cmocka_unit_test(a_copy_frees_the_pages_of_the_copy_that_it_replaces),
         cmocka_unit_test(work_that_the_log_does_not_show_is_marked_if_all_nodes_know_the_mark),
         cmocka_unit_test(a_mass_expiry_runs_in_small_units),
         cmocka_unit_test(a_command_waits_for_small_units_if_many_fields_have_expired),
@@ -256,5 +288,6 @@ int main(void)
         cmocka_unit_test(an_ordered_scan_sorts_the_keys_in_several_requests_and_follows_later_writes),
         cmocka_unit_test(a_scan_of_members_ends_although_names_keep_growing),
     };
+    cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -623,10 +623,10 @@ static void a_copy_into_a_moving_bucket_reaches_the_target_with_its_value(void *
     cake__bucket_set_add(&moving, cake__bucket_of(S(copy.text)));
     assert_int_equal(call_shard(&site, shard, pull, "").refusal, CAKE__ACCEPTED);
     test_pipeline_t *pipeline = new_pipeline(&site);
-    queue_command(pipeline, "SETRANGE %s 1999 x", source.text);
+    queue_command(pipeline, "SETRANGE %s 49999 x", source.text);
     queue_command(pipeline, "COPY %s %s", source.text, copy.text);
-    assert_replies(&site, pipeline, ":2000;:1;");
-    assert_in_range(call_shard(&site, shard, pull, "").data.len, 2000, 2200);
+    assert_replies(&site, pipeline, ":50000;:1;");
+    assert_in_range(call_shard(&site, shard, pull, "").data.len, 50000, 50200);
     test_close(&site.test);
 }
 

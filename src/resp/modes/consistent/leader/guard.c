@@ -396,9 +396,7 @@ void cake__guard_begin_unit(cake__runner_t *runner)
                                           [CAKE__AS_COPY_TO] = "copy_to"};
     cake__invocation_t *invocation = &runner->shard_state.invocation;
     cake__runner_begin_unit(runner);
-    /* The effects of a prepared transaction are part of snapshots, which earlier versions must be able to use. */
-    runner->direct.may_log_copy =
-        runner->has_copy_effect && (runner->direct.guard == NULL || invocation->envelope.verb != CAKE__VERB_PREPARE);
+    cake__runner_allow_clones(runner);
     if (runner->direct.guard == NULL)
         return;
     invocation->is_open = true;

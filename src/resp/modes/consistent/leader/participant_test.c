@@ -132,10 +132,10 @@ static void a_prepared_copy_contains_its_value(void **state)
     site_t site;
     (void)open_sharded_site(&site);
     cake__runner_t *runner = server_on(&site, 1)->consistent.home.runner;
-    assert_int_equal(call_home(&site, (cake__envelope_t){CAKE__VERB_RUN}, "SETBIT a 80000 1\r\n").refusal,
+    assert_int_equal(call_home(&site, (cake__envelope_t){CAKE__VERB_RUN}, "SETBIT a 800000 1\r\n").refusal,
                      CAKE__ACCEPTED);
     assert_int_equal(call_home(&site, prepare(ID, CAKE__HOME), "COPY a b\r\n").refusal, CAKE__ACCEPTED);
-    assert_in_range(cake__shard_state_prepared_effects(runner, ID).len, 10000, 10100);
+    assert_in_range(cake__shard_state_prepared_effects(runner, ID).len, 100000, 100100);
     test_close(&site.test);
 }
 

@@ -545,6 +545,7 @@ static void begin_request(cake__runner_t *runner, const cake__execution_t *execu
     runner->entry_bytes = ENTRY_BATCHES * execution->batch_bytes;
     context->phase.now_ns = cake__now_ns(context->store->env);
     runner->wall_ms = execution->is_on_replica ? execution->wall_ms : cake__wall_ms(context->store->env);
+    cake__runner_measure_clones(runner);
     cake__runner_load_settings(runner);
 }
 
@@ -649,8 +650,9 @@ static bool run_item(cake__runner_t *runner, const cake__execution_t *execution,
     const size_t result_len = execution->result->len - result_start;
     const bool has_large_values = has_run && execution->result->err == 0 && execution->references != NULL &&
                                   cake__reply_values_report(runner, execution, result_len - runner->replies.len);
+    const bool has_clones = runner->direct.dataset->cloned_bytes != runner->earlier_cloned_bytes;
     if (runner->direct.has_ranges &&
-        (has_large_values || runner->direct.unlogged_work >= runner->loop_budget / SLOW_SHARE))
+        (has_large_values || has_clones || runner->direct.unlogged_work >= runner->loop_budget / SLOW_SHARE))
         cake__effects_mark_slow(&runner->direct.effects);
     *execution->effects = runner->direct.effects.bytes;
     omit_last_reads(runner, execution, result_len);

@@ -12,7 +12,7 @@
  *   tracing.c          reporting nested commands          bgsave.c         requests for snapshots
  *   running_script.h   killing a script                   backup_check.c   whether a backup has all buckets
  *   admission.c        the checks before each command     reply_values.c   keeping large replies out of the log
- *   usage_report.c     the keys that followers have read
+ *   usage_report.c     the keys that followers have read  clones.c         keeping large copies out of the log
  *
  * A follower uses its runner for the reads of its own clients (group/executor/replica_reads.h). */
 #ifndef CAKE_RESP_MODES_CONSISTENT_LEADER_RUNNER_H
@@ -55,7 +55,6 @@ typedef struct cake__runner {
     size_t entry_bytes;
     const cake__executor_t *executor;
     uint64_t max_string_bytes; /* The dataset gets this limit while all nodes accept the entries for it. */
-    bool has_copy_effect;      /* All nodes can apply the effect COPY. */
     bool is_durable;           /* The log and the snapshots of this node are on a disk. */
     uint64_t number;           /* The dataset included the effects up to this number before the current request. */
     bool is_on_worker;
@@ -89,6 +88,10 @@ typedef struct cake__runner {
     cake__buf_t values;     /* The replies of the current item repeat these values. */
     size_t kept_values_len; /* The values after this length belong to the current unit. */
     size_t referred_bytes;  /* The log leaves out this many bytes of the current request. */
+
+    bool has_copy_effect;          /* All nodes can apply the effect COPY. */
+    uint64_t clone_bytes;          /* The clones between two snapshots may have this size (clones.c). */
+    uint64_t earlier_cloned_bytes; /* The dataset had cloned this much before the current request. */
 
     cake__buf_t usage_report;
     size_t unused_keys_at;  /* Unless it is 0, the keys of the current command begin at this offset of the report. */
@@ -167,6 +170,10 @@ size_t cake__reply_values_keep(cake__runner_t *runner, size_t reply_offset);
 bool cake__reply_values_report(cake__runner_t *runner, const cake__execution_t *execution, size_t replies_offset);
 /* Writes the value with this name. Returns 0, CAKE_ENOTFOUND or the error of the output. */
 int cake__reply_value_find(const cake__dataset_t *dataset, cake_slice_t name, cake_output_t *out);
+
+/* clones.c. The first function runs at the start of a request, and the second one at the start of a client's unit. */
+void cake__runner_measure_clones(cake__runner_t *runner);
+void cake__runner_allow_clones(cake__runner_t *runner);
 
 /* usage_report.c */
 #define CAKE__USAGE_REPORT_MAX (256u << 10) /* A report of this size lists no further keys. */

@@ -196,7 +196,7 @@ static void a_downgraded_member_gets_a_snapshot_instead_of_new_effects(void **st
 {
     assert_int_equal(downgrade_after("RPUSH list a b c d\r\nLTRIM list 1 2\r\n", CAKE__FEATURE_RANGES), 1);
     assert_int_equal(downgrade_after("RPUSH list a b c d\r\nLTRIM list 1 2\r\n", CAKE__FEATURE_PIPELINES), 0);
-    assert_int_equal(downgrade_after("SETBIT a 80000 1\r\nCOPY a b\r\nRENAME b a\r\n", CAKE__FEATURE_PIPELINES), 1);
+    assert_int_equal(downgrade_after("SETBIT a 800000 1\r\nCOPY a b\r\nRENAME b a\r\n", CAKE__FEATURE_PIPELINES), 1);
     assert_int_equal(downgrade_after("SET key value\r\n", CAKE__FEATURE_RANGES), 0);
 }
 
