@@ -549,6 +549,53 @@ static void the_units_of_a_pipeline_without_a_majority_fail_together(void **stat
     test_close(&site.test);
 }
 
+static void the_units_that_wait_for_one_lock_fail_together(void **state)
+{
+    site_t site;
+    open_shards(&site);
+    const test_key_t locked = key_on(&site, 2, 0);
+    (void)lock_key(&site, 2, locked);
+    test_pipeline_t *pipeline = new_pipeline(&site);
+    for (unsigned i = 0; i < 3; i++)
+        queue_command(pipeline, "COPY %s %s", locked.text, key_on(&site, 3, i).text);
+    queue_command(pipeline, "INCR %s", key_on(&site, 3, 0).text);
+    assert_in_range(finish_pipeline(&site, pipeline), 10000, 12000);
+    assert_replies(&site, pipeline, "failed;failed;failed;:1;");
+    test_close(&site.test);
+}
+
+/* The second shard stalls, so the round cannot end. */
+static void the_replies_of_an_unfinished_round_count_and_leave_with_their_client(void **state)
+{
+    site_t site;
+    client_t client, admin;
+    char commands[96];
+    open_shards(&site);
+    const test_key_t large = key_on(&site, 3, 0);
+    const cake__resp_server_t *server = server_on(&site, 1);
+    client_open(&client, &site.test.voting.cluster, 1);
+    client_open(&admin, &site.test.voting.cluster, 1);
+    (void)snprintf(commands, sizeof commands, "SETRANGE %s 499999 x", large.text);
+    assert_answer(&client, commands, ":500000\r\n");
+    cake__group_replica_t *stalled = shard_led_by(&site, 2, 2)->executor.group->replica;
+    stalled->phase = CAKE__MACHINE_BUSY;
+    stalled->phase_ns = CAKE_NEVER;
+    (void)snprintf(commands, sizeof commands, "INCR %s\r\nGET %s\r\n", key_on(&site, 2, 0).text, large.text);
+    say(&client, commands);
+    wait_ms(&site.test, 200);
+    const cake__routing_t *route = CAKE_CONTAINER_OF(server->consistent.sharding.routes.next, cake__routing_t, link);
+    assert_true(server->protection.buffered > 500000);
+    assert_answer(&admin, "CLIENT KILL TYPE normal", ":1\r\n");
+    wait_ms(&site.test, 200);
+    assert_int_equal(cake__route_early_bytes(route), 0);
+    stalled->phase = CAKE__MACHINE_IDLE;
+    wait_ms(&site.test, 3000);
+    assert_true(cake__list_is_empty(&server->consistent.sharding.routes));
+    client_close(&client);
+    client_close(&admin);
+    test_close(&site.test);
+}
+
 static int stop_reading(void *arg)
 {
     const client_t *client = arg;
@@ -658,6 +705,8 @@ int main(void)
         cmocka_unit_test(a_follower_does_not_read_a_locked_key),
         cmocka_unit_test(a_follower_leaves_its_reads_to_the_leader_during_a_large_transaction),
         cmocka_unit_test(the_units_of_a_pipeline_without_a_majority_fail_together),
+        cmocka_unit_test(the_units_that_wait_for_one_lock_fail_together),
+        cmocka_unit_test(the_replies_of_an_unfinished_round_count_and_leave_with_their_client),
         cmocka_unit_test(replies_that_wait_in_a_route_count_as_client_memory),
         cmocka_unit_test(a_blocking_read_in_a_pipeline_waits_for_its_entry),
         cmocka_unit_test(a_copy_into_a_moving_bucket_reaches_the_target_with_its_value),

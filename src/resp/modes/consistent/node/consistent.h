@@ -66,6 +66,7 @@ uint64_t cake__forward_last_blocking(const cake__session_t *session);
 /* Resumes the clients whose replies have waited for writes that this node has now applied. */
 void cake__forward_release(cake__consistent_t *consistent);
 size_t cake__forward_reply_bytes(const cake__session_t *session);
+void cake__forward_finish(cake__session_t *session); /* The dispatcher has finished a command. */
 void cake__forward_cancel(cake__session_t *session);
 
 /* prepare.c */

@@ -15,7 +15,10 @@
  * accepts them promptly. Once an item is delayed, the item and all later commands of that client are dropped.
  *
  * A worker whose socket times out disconnects long before that delay, and a pop would take a job that nobody receives.
- * A blocking command at the end of the input therefore counts as delayed much sooner. */
+ * A blocking command at the end of the input therefore counts as delayed much sooner.
+ *
+ * A long pipeline needs several items, each of which could time out. After one timeout, the commands that were already
+ * waiting are *overdue*. While a group has no leader, they fail as soon as they are delayed. */
 #include "group/log/wal.h"
 #include "group/group.h"
 #include "node/identity.h"
@@ -108,11 +111,21 @@ void cake__forward_cancel(cake__session_t *session)
 {
     if (is_in_stage(session, FORWARD_HELD))
         end_hold(session->consistent->forward);
-    if (cake__forward_is_in_flight(session))
-        session->consistent->forward->session = NULL;
-    else if (session->consistent->forward != NULL)
-        free_forward(session->consistent->forward);
+    forward_t *forward = session->consistent->forward;
+    if (cake__forward_is_in_flight(session)) {
+        forward->session = NULL;
+        cake__buf_free(&forward->bytes);
+        cake__route_discard_replies(forward->route);
+    } else if (forward != NULL) {
+        free_forward(forward);
+    }
     session->consistent->forward = NULL;
+}
+
+void cake__forward_finish(cake__session_t *session)
+{
+    if (session->consistent->forward != NULL && session->state.offset + session->command_len >= session->in.len)
+        session->consistent->forward->has_timed_out = false;
 }
 
 /* ---- Sending ----------------------------------------------------------------------------------------------------- */
@@ -186,6 +199,16 @@ static bool is_unverified(const cake__session_t *session)
            access->replica != NULL && !cake__acl_replica_was_empty(access->replica);
 }
 
+static bool is_any_group_silent(const cake__consistent_t *consistent)
+{
+    CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
+    {
+        if (!cake__shard_is_ready(shard))
+            return true;
+    }
+    return false;
+}
+
 /* An empty node admits every client until it meets the cluster, and the leader trusts that decision. */
 static bool is_item_abandoned(void *arg, bool is_delayed)
 {
@@ -195,8 +218,18 @@ static bool is_item_abandoned(void *arg, bool is_delayed)
         return true;
     if (forward->is_optional && (is_delayed || !cake__consistent_is_ready(forward->consistent)))
         return true;
+    if (is_delayed && (forward->is_overdue || forward->has_timed_out) && is_any_group_silent(forward->consistent))
+        return true;
     return (is_delayed || is_blocked(forward)) &&
            (forward->session == NULL || cake__session_has_gone(forward->session));
+}
+
+/* The server measures the memory of a client whenever it resumes that client. */
+static void on_early_replies(void *arg)
+{
+    const forward_t *forward = arg;
+    if (forward->session != NULL)
+        cake__session_resume(forward->session);
 }
 
 static bool is_routed(const cake__session_t *session, const cake__item_t *item)
@@ -226,6 +259,7 @@ static int submit_item(forward_t *forward, const cake__item_t *item)
         return err;
     }
     cake__route_caller_t caller = {on_result, is_item_abandoned, forward, .awaits_commit = session->tracking.is_on};
+    caller.on_early_replies = on_early_replies;
     caller.sees_all_shards = item->has_ping;
     caller.has_scope = session->is_cluster && item->type == CAKE__ITEM_COMMANDS && is_listing(session);
     for (unsigned bucket = 0; caller.has_scope && bucket < CAKE__BUCKETS; bucket++) {
@@ -247,6 +281,9 @@ int cake__forward_item(cake__session_t *session, const cake__item_t *item, forwa
         *forward = (forward_t){.consistent = consistent, .session = session, .bytes.alloc = consistent->alloc};
     }
     forward->only_reads = item->suits_replica;
+    forward->is_overdue = forward->has_timed_out;
+    forward->has_timed_out = false;
+    forward->sent_ns = cake__now_ns(consistent->store->env);
     forward->err = submit_item(forward, item);
     forward->blocked_ns = item->attempt == CAKE__ATTEMPT_FIRST ? CAKE_NEVER : 0;
     forward->stage = forward->err == 0 ? stage : FORWARD_IDLE;
@@ -577,6 +614,12 @@ static bool block_command(const forward_t *forward, cake__resp_call_t *call)
     return false;
 }
 
+static void note_failure(forward_t *forward, int err)
+{
+    forward->has_timed_out |=
+        cake__consistent_has_timed_out(forward->consistent, err, forward->is_overdue ? 0 : forward->sent_ns);
+}
+
 /* The later commands of a client that has gone must not run without the failed ones. A blocked command of such a
  * client gets no reply, as in Redis. */
 static bool take_error(forward_t *forward, cake__resp_call_t *call)
@@ -584,6 +627,7 @@ static bool take_error(forward_t *forward, cake__resp_call_t *call)
     cake__session_t *session = cake__session_of(call);
     const bool has_gone = cake__session_has_gone(session);
     const bool is_last = --forward->count == 0;
+    note_failure(forward, forward->err);
     forward->stage = is_last ? FORWARD_IDLE : FORWARD_HAS_RESULT;
     session->blocking.is_requested = has_gone && is_blocked(forward);
     if (!session->blocking.is_requested)
@@ -614,6 +658,7 @@ static void take_failure(cake__resp_call_t *call, cake_slice_t reply)
     cake__session_t *session = cake__session_of(call);
     cake__failed_reply_t failure;
     memcpy(&failure, reply.data, sizeof failure);
+    note_failure(session->consistent->forward, -failure.negated_err);
     reply_unavailable(call, -failure.negated_err, failure.shard);
     session->closes_after_reply |= cake__session_has_gone(session);
 }

@@ -25,11 +25,14 @@ typedef struct cake__forward {
     bool is_overtaking;  /* The first command blocks even if there are elements, because other clients wait for them. */
     bool is_unverified;  /* The client has not logged in, and this node did not know whether the cluster has users. */
     bool is_transaction; /* The item is a single transaction, whose reply may have gaps. */
+    bool is_overdue;     /* The previous item has timed out while this one was waiting. */
+    bool has_timed_out;  /* A command of the latest item has timed out, and further commands are waiting. */
     bool only_reads;     /* Any replica can run the item. */
     bool has_yielded;    /* A PING within the item has let the node deliver its invalidations. */
     bool needs_route;    /* The home group has refused the current command, because it involves a sharded database. */
     cake__routing_t *route;     /* The latest item has taken this route, or else has gone directly to the home group. */
     forward_stage_t held_stage; /* This stage follows FORWARD_HELD. */
+    uint64_t sent_ns;
     int err;
     /* The command with this number, counting from 1, would take an element for which other clients wait. */
     uint64_t yielding_command;

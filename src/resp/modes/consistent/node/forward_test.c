@@ -93,6 +93,26 @@ static void a_sent_command_is_uncertain_unless_it_has_no_effects(void **state)
         assert_true(fails_with(*state, without_effects[i], "-NOREPLICAS "));
 }
 
+/* SELECT ends an item. A command that arrives after the errors gets its full time again. */
+static void the_items_of_a_pipeline_do_not_time_out_one_after_the_other(void **state)
+{
+    forward_site_t *site = *state;
+    client_t *client = &site->clients[3];
+    size_t errors = 0;
+    cluster_cut_off(cluster_of(site), 3, true);
+    wait_ms(&site->base.test, 3000);
+    say_often(client, "SELECT 0\r\nSET k v\r\n", 3);
+    wait_ms(&site->base.test, 13000);
+    for (size_t i = 0; i < client->in.len; i++)
+        errors += client->in.data[i] == '-';
+    assert_int_equal(errors, 3);
+    cake__buf_clear(&client->in);
+    say(client, "INCR k\r\n");
+    wait_ms(&site->base.test, 3000);
+    heal(site, 3);
+    assert_heard(client, ":1\r\n");
+}
+
 static void a_write_that_was_never_sent_has_not_run(void **state)
 {
     forward_site_t *site = *state;
@@ -272,6 +292,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         ON_SITE(a_sent_command_is_uncertain_unless_it_has_no_effects),
         ON_SITE(a_write_that_was_never_sent_has_not_run),
+        ON_SITE(the_items_of_a_pipeline_do_not_time_out_one_after_the_other),
         ON_SITE(an_outcome_that_fits_into_no_entry_fails_and_changes_nothing),
         ON_SITE(a_healthy_node_runs_the_commands_of_a_closed_connection),
         ON_SITE(a_node_that_is_cut_off_drops_the_commands_of_a_closed_connection),

@@ -55,6 +55,12 @@ static bool is_in_flight(const cake__session_t *session)
     return cake__forward_is_in_flight(session) || cake__busy_is_inquiring(session);
 }
 
+static void finish(cake__session_t *session)
+{
+    cake__forward_finish(session);
+    cake__busy_cancel(session);
+}
+
 static void cancel(cake__session_t *session)
 {
     cake__forward_cancel(session);
@@ -110,6 +116,6 @@ const cake__mode_t cake__consistent_mode = {
     .prepare = cake__forward_prepare,
     .is_in_flight = is_in_flight,
     .reply_bytes = cake__forward_reply_bytes,
-    .finish = cake__busy_cancel,
+    .finish = finish,
     .cancel = cancel,
 };

@@ -1,7 +1,6 @@
 /* pipeline.c sends the units of a pipeline in rounds, and returns their replies in order. See pipeline.h. */
 #include "resp/modes/consistent/routing/pipeline.h"
 
-#include "group/group.h"
 #include "resp/protocol/reply_reader.h"
 #include "store/frontend.h"
 
@@ -106,15 +105,6 @@ static void fail_unreachable_units(cake__routing_t *route)
     collect_replies(route);
 }
 
-/* These errors can also arrive immediately, and the other units have not waited then. */
-static bool is_timeout(const cake__routing_t *route, int err)
-{
-    const cake__consistent_t *consistent = route->consistent;
-    return (err == CAKE_ENOTENOUGHNODES || err == CAKE_EUNCERTAIN) &&
-           cake__now_ns(consistent->store->env) - route->start_ns >=
-               consistent->groups->options.timeout_ms / 2 * CAKE_NS_PER_MS;
-}
-
 /* The parts release their results, because the route may be idle for as long as its client reads nothing. */
 static void end_round(cake__routing_t *route)
 {
@@ -128,7 +118,8 @@ static void end_round(cake__routing_t *route)
         part->traces = cake__reader(part->result.traces.data, part->result.traces.len);
         if (part->err == 0 && part->result.replies.len > 0)
             cake__put_bytes(&route->uses, part->result.uses.data, part->result.uses.len);
-        route->has_timed_out |= part->count > 0 && is_timeout(route, part->err);
+        route->has_timed_out |=
+            part->count > 0 && cake__consistent_has_timed_out(route->consistent, part->err, route->start_ns);
     }
     collect_replies(route);
     if (route->has_timed_out)
@@ -206,8 +197,22 @@ static void end_bundle(cake__routing_t *child, int err, cake_slice_t trace, cake
     }
     if (count == 0)
         return;
-    route->bundle_max = err == 0 || err == CAKE_EBUSY ? cake__min_u64(route->bundle_max, count / BUNDLE_SHRINKING) : 0;
+    const cake__shard_t *obstacle = cake__shards_find(route->consistent, child->failed_shard);
+    const bool is_hopeless =
+        err == CAKE_EBUSY ? child->is_chain && obstacle != NULL && !cake__shard_is_ready(obstacle) : err != 0;
+    route->bundle_max = is_hopeless ? 0 : cake__min_u64(route->bundle_max, count / BUNDLE_SHRINKING);
     route->start_ns = cake__now_ns(route->consistent->store->env);
+}
+
+/* The unit has timed out on the shard, probably because of a lock. The units that have waited for its slots there would
+ * meet the same lock, one after the other. */
+static void fail_successors(cake__routing_t *route, const cake__routed_unit_t *failed, uint16_t shard)
+{
+    CAKE__OPEN_UNITS_FOR_EACH(unit, route, failed - route->units)
+    {
+        if (unit->path == CAKE__PATH_NONE && cake__pipeline_share_slot(route, failed, unit, shard))
+            keep_failure(route, unit, CAKE_ENOTENOUGHNODES, shard);
+    }
 }
 
 static void on_child_result(int err, cake_slice_t bytes, void *arg)
@@ -222,7 +227,8 @@ static void on_child_result(int err, cake_slice_t bytes, void *arg)
     const cake_slice_t trace = cake__get_string(&traces, SIZE_MAX), reply = cake__get_string(&replies, SIZE_MAX);
     if (err == 0)
         adopt_uses(route, child, result.uses);
-    route->has_timed_out |= is_timeout(route, err);
+    const bool has_timed_out = cake__consistent_has_timed_out(route->consistent, err, route->start_ns);
+    route->has_timed_out |= has_timed_out;
     if ((child->limits & CAKE__BUNDLE) != 0) {
         end_bundle(child, err, trace, reply);
     } else if (err == CAKE_EBUSY && child->limits != 0) {
@@ -230,6 +236,8 @@ static void on_child_result(int err, cake_slice_t bytes, void *arg)
         unit->may_bundle = false;
     } else if (err != 0) {
         keep_failure(route, unit, err, child->failed_shard);
+        if (has_timed_out)
+            fail_successors(route, unit, child->failed_shard);
     } else {
         keep_reply(route, unit, trace, reply);
     }

@@ -60,6 +60,9 @@ typedef struct cake__routed_unit {
 void cake__pipeline_choose_paths(cake__routing_t *route);
 /* Returns true and sets *shard if the unit needs a shard whose leader this node cannot reach. */
 bool cake__pipeline_find_unreachable(const cake__routing_t *route, const cake__routed_unit_t *unit, uint16_t *shard);
+/* Returns whether both units use one of the slots that the shard owns. */
+bool cake__pipeline_share_slot(const cake__routing_t *route, const cake__routed_unit_t *a, const cake__routed_unit_t *b,
+                               uint16_t shard);
 /* Returns the route's item with this unit as its only command, or as its transaction. */
 cake__item_t cake__pipeline_item_of(const cake__routing_t *route, const cake__routed_unit_t *unit);
 

@@ -3,8 +3,9 @@
 #include "resp/modes/consistent/routing/pipeline.h"
 #include "store/frontend.h"
 
-#define KEPT_MAX     (4u << 20) /* Above this size of early replies, only the path of the next reply gets units. */
-#define CHILDREN_MAX 128u       /* This limit and CAKE__SHORT_REPLY_MAX bound the memory of a round. */
+#define KEPT_MAX       (4u << 20) /* Above this size of early replies, only the path of the next reply gets units. */
+#define CHILDREN_MAX   128u       /* This limit and CAKE__SHORT_REPLY_MAX bound the memory of a round. */
+#define COMPARED_SLOTS 16u        /* A comparison of two units covers only this many slots of the first one. */
 
 /* ---- Reading ----------------------------------------------------------------------------------------------------- */
 
@@ -188,6 +189,18 @@ bool cake__pipeline_find_unreachable(const cake__routing_t *route, const cake__r
         const cake__shard_t *owner = cake__shards_find(route->consistent, *shard);
         if (owner != NULL && !cake__shard_is_ready(owner))
             return true;
+    }
+    return false;
+}
+
+bool cake__pipeline_share_slot(const cake__routing_t *route, const cake__routed_unit_t *a, const cake__routed_unit_t *b,
+                               uint16_t shard)
+{
+    for (size_t i = 0; i < cake__min_u64(a->slot_count, COMPARED_SLOTS); i++) {
+        for (size_t j = 0; j < b->slot_count; j++) {
+            if (slot_at(route, a, i) == slot_at(route, b, j) && owner_at(route, a, i) == shard)
+                return true;
+        }
     }
     return false;
 }

@@ -9,6 +9,7 @@
 #define DELAY_MAX_MS    30u
 #define QUEUED_MS       1000u /* The first route of a queue counts as stuck after this time. */
 #define OPERATION_BYTES 8u    /* Dividing or merging this many bytes counts as one operation of the loop's budget. */
+#define REPORTED_BYTES  (64u << 10) /* The caller does not hear of fewer bytes of early replies. */
 
 /* ---- Parts ------------------------------------------------------------------------------------------------------- */
 
@@ -214,6 +215,8 @@ void cake__route_resume(void *arg)
     cake__routing_t *route = arg;
     if (--route->pending == 0)
         advance_route(route);
+    else if (route->caller.on_early_replies != NULL && cake__route_early_bytes(route) >= REPORTED_BYTES)
+        route->caller.on_early_replies(route->caller.arg);
 }
 
 void cake__route_answer(cake__routing_t *route, int err)
@@ -371,7 +374,7 @@ static void on_item_verdict(int err, const cake__shard_verdict_t *verdict, void 
 {
     cake__route_part_t *part = arg;
     note_verdict(part, err, verdict);
-    if (err == 0) {
+    if (err == 0 && (part->route->unit_count == 0 || part->route->trail.err == 0)) {
         cake__buf_clear(&part->bytes);
         cake__put_bytes(&part->bytes, verdict->result.data, verdict->result.len);
         part->verdict = *verdict;
@@ -502,7 +505,25 @@ size_t cake__route_answered(const cake__routing_t *route)
 
 size_t cake__route_early_bytes(const cake__routing_t *route)
 {
-    return route->unit_count == 0 ? 0 : route->trail.len;
+    if (route->unit_count == 0)
+        return 0;
+    size_t bytes = route->trail.len;
+    CAKE__PARTS_FOR_EACH(part, route)
+    bytes += part->bytes.len;
+    return bytes;
+}
+
+void cake__route_discard_replies(cake__routing_t *route)
+{
+    if (route == NULL || route->unit_count == 0)
+        return;
+    cake__buf_free(&route->trail);
+    route->trail.err = CAKE_ECLOSED;
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        cake__buf_free(&part->bytes);
+        part->result = (cake__item_result_t){.db = part->item.db};
+    }
 }
 
 int cake__route_continue(cake__routing_t *route)

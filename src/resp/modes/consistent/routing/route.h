@@ -19,6 +19,8 @@ typedef struct cake__route_caller {
     cake_group_fn fn; /* The function receives an encoded cake__item_result_t or an error, never during the start. */
     cake__group_abandoned_fn is_abandoned; /* The function may be NULL. */
     void *arg;
+    /* Unless it is NULL, this function is called when cake__route_early_bytes has grown. It must not release the route. */
+    void (*on_early_replies)(void *arg);
     bool awaits_commit;   /* The result waits until every shard has applied the transaction. */
     bool sees_all_shards; /* The first result of a pipeline includes the effects of all reachable shards. */
     bool has_scope;       /* Listings cover only the buckets in `scope`. */
@@ -39,6 +41,8 @@ int cake__route_continue(cake__routing_t *route);
 size_t cake__route_answered(const cake__routing_t *route);
 /* Returns the size of the replies that have arrived early, and wait in the route for the replies before them. */
 size_t cake__route_early_bytes(const cake__routing_t *route);
+/* Frees the early replies, and keeps no further ones. The next result is an error. route may be NULL. */
+void cake__route_discard_replies(cake__routing_t *route);
 /* Returns the shard that has caused the route's error. */
 uint16_t cake__route_failed_shard(const cake__routing_t *route);
 

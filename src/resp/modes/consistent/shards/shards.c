@@ -217,6 +217,12 @@ uint16_t cake__consistent_slot_leader(const cake__consistent_t *consistent, unsi
 
 /* ---- Envelopes --------------------------------------------------------------------------------------------------- */
 
+bool cake__consistent_has_timed_out(const cake__consistent_t *consistent, int err, uint64_t start_ns)
+{
+    return (err == CAKE_ENOTENOUGHNODES || err == CAKE_EUNCERTAIN) &&
+           now_ns_of(consistent) - start_ns >= consistent->groups->options.timeout_ms / 2 * CAKE_NS_PER_MS;
+}
+
 #define USAGE_REPORTS_MAX 16u /* A node has at most this many reports in flight for each shard. */
 
 static void on_usage_reported(int err, cake_slice_t result, void *shard)

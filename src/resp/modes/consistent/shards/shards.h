@@ -301,6 +301,8 @@ bool cake__consistent_is_sharded(const cake__consistent_t *consistent, unsigned 
 int cake__consistent_submit(cake__consistent_t *consistent, const cake__item_t *item, cake_group_fn fn, void *arg);
 /* Sends the bytes in consistent->scratch, followed by the item unless it is NULL. */
 int cake__shard_submit(cake__shard_t *shard, const cake__item_t *item, cake_group_fn fn, void *arg);
+/* Returns whether a call that has started at this time has failed after a long wait, rather than immediately. */
+bool cake__consistent_has_timed_out(const cake__consistent_t *consistent, int err, uint64_t start_ns);
 /* Tells the leader what this node's replica has read since the last call (leader/usage_report.c). */
 void cake__shard_report_usage(cake__shard_t *shard);
 /* Sends an envelope. If the function returns 0, fn receives the verdict later. A shard that is NULL counts as missing,
