@@ -60,6 +60,12 @@ static void the_checker_waits_for_a_late_first_start(void **state)
     (void)run_seed(902129, "all,alloc", 0);
 }
 
+/* A disk is lost while the voters change from nodes 1 and 2 to nodes 2 and 3, so the group has no majority. */
+static void the_checker_knows_both_sets_of_a_joint_configuration(void **state)
+{
+    (void)run_seed(937509, "all,alloc", 0);
+}
+
 static void a_run_is_deterministic(void **state)
 {
     assert_int_equal(run_seed(5, "all,alloc", 0), run_seed(5, "all,alloc", 0));
@@ -78,6 +84,7 @@ int main(void)
         cmocka_unit_test(requests_are_serializable_across_failovers),
         cmocka_unit_test(requests_are_serializable_under_all_faults),
         cmocka_unit_test(the_checker_waits_for_a_late_first_start),
+        cmocka_unit_test(the_checker_knows_both_sets_of_a_joint_configuration),
         cmocka_unit_test(a_run_is_deterministic),
         cmocka_unit_test(sharded_requests_are_serializable_under_all_faults),
     };

@@ -112,6 +112,24 @@ static void start_incarnation(cake__observed_group_t *group, uint64_t incarnatio
     group->incarnation = incarnation;
 }
 
+/* A majority of at most two nodes needs them all. A joint configuration needs a majority of both of its sets. */
+static uint64_t find_essential_nodes(const cake__trial_node_t *node, const char *name)
+{
+    const cake_group_t *group = cake__map_get(&node->group_host->groups->by_name, cake__slice_str(name));
+    if (group == NULL || group->replica == NULL)
+        return 0;
+    const cake__raft_config_t *config = &group->replica->raft.config;
+    const cake__raft_set_t sets[] = {config->old_voters, config->new_voters};
+    uint64_t essential = 0;
+    for (size_t set = 0; set < CAKE_COUNT_OF(sets); set++) {
+        uint64_t nodes = 0;
+        for (unsigned i = 0; i < config->count; i++)
+            nodes |= (sets[set] & cake__raft_bit(i)) != 0 ? node_bit(cake__raft_node_of(config->members[i].id)) : 0;
+        essential |= __builtin_popcountll(nodes) <= 2 ? nodes : 0;
+    }
+    return essential;
+}
+
 static void on_replica(const cake_group_state_t *state, void *arg)
 {
     cake__trial_node_t *node = arg;
@@ -130,14 +148,12 @@ static void on_replica(const cake_group_state_t *state, void *arg)
         state->member_count != previous->member_count || voters != voting_nodes(previous) ||
         state->snapshot_index != previous->snapshot_index)
         trace_replica(node, state);
-    /* If the group may have only two replicas, three voters can be a joint configuration of two pairs. */
-    const bool may_be_pairs = group->replicas == 0 && __builtin_popcountll(voting_nodes(previous)) == 2;
     *previous = *state;
     previous->name = previous->kind = previous->why = NULL;
     group->holders |= node_bit(node->id);
     if (state->term >= group->rescued_term)
         group->commit_index = cake__max_u64(group->commit_index, state->commit_index);
-    group->essential_nodes |= __builtin_popcountll(voters) <= 2 || may_be_pairs ? voters : 0;
+    group->essential_nodes |= find_essential_nodes(node, state->name);
     if (state->leader != 0)
         check_leader(node->trial, group, state);
 }
