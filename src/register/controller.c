@@ -157,6 +157,15 @@ static void end_order(cake_registers_t *registers, int err)
         order->ended(order);
 }
 
+/* A suggestion that has lost to another change must not undo that change, which an operator may have requested. */
+static bool is_outdated_suggestion(const cake_registers_t *registers)
+{
+    const cake__controller_t *controller = registers->controller;
+    const cake__configuration_t *configuration = cake__configuration(registers);
+    return controller->order == &controller->suggestion && configuration->new == 0 &&
+           configuration->epoch != controller->suggested_epoch;
+}
+
 static void look_at_order(cake_registers_t *registers)
 {
     const cake__order_t *order = registers->controller->order;
@@ -165,6 +174,8 @@ static void look_at_order(cake_registers_t *registers)
         end_order(registers, err);
     else if (is_as_wanted(cake__configuration(registers), &order->wanted))
         end_order(registers, 0);
+    else if (is_outdated_suggestion(registers))
+        end_order(registers, CAKE_ECONFLICT);
     else if (cake__now_ns(registers->env) - order->moved_ns > STALL_MS * CAKE_NS_PER_MS)
         end_order(registers, CAKE_ETIMEDOUT);
 }

@@ -91,6 +91,7 @@ typedef struct cake__controller {
     cake__leaving_t leaving;
     cake__order_t *order;
     cake__order_t suggestion; /* The node gives this order itself, and an operator's order replaces it. */
+    uint64_t suggested_epoch; /* The suggestion applies only to the configuration with this epoch. */
     uint64_t proposed_epoch;
     bool may_have_proposal; /* This node or an earlier coordinator may have left a proposal undecided. */
     unsigned rivals_met;    /* tries to form a set that were refused */

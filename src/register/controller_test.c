@@ -381,6 +381,21 @@ static void an_automatic_change_does_not_refuse_an_order(void **state)
     }
 }
 
+static void a_delayed_suggestion_does_not_undo_a_later_change(void **state)
+{
+    voting_t voting = {0};
+    voting_open(&voting, 5);
+    assert_int_equal(change_to(&voting, 1, "123"), 0);
+    pass_ms(&voting, 2000);
+    cluster_cut_off(&voting.cluster, 3, true);
+    assert_int_equal(cake__registers_run(voting.nodes[3].registers, suggest_four_voters, voting.nodes[3].registers), 0);
+    assert_int_equal(change_to(&voting, 1, "125"), 0);
+    cluster_cut_off(&voting.cluster, 3, false);
+    pass_ms(&voting, 15000);
+    assert_acceptors(&voting, 1, "125");
+    voting_close(&voting);
+}
+
 static void ignore_result(const cake_register_result_t *result, void *arg)
 {
 }
@@ -436,6 +451,7 @@ int main(void)
         cmocka_unit_test(copies_of_all_disks_go_on_only_by_a_rescue),
         cmocka_unit_test(a_storage_is_of_one_node_and_of_registers_alone),
         cmocka_unit_test(an_automatic_change_does_not_refuse_an_order),
+        cmocka_unit_test(a_delayed_suggestion_does_not_undo_a_later_change),
         cmocka_unit_test(a_restarted_coordinator_completes_its_interrupted_proposal),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -107,8 +107,10 @@ int cake__order_give(cake_registers_t *registers, const uint16_t *ids, size_t co
 
 void cake__order_suggest(cake_registers_t *registers, const uint16_t *ids, size_t count)
 {
-    if (registers->controller->order == NULL && count <= CAKE__ACCEPTORS_MAX)
-        (void)cake__order_give(registers, ids, count, &registers->controller->suggestion);
+    if (registers->controller->order != NULL || count > CAKE__ACCEPTORS_MAX)
+        return;
+    registers->controller->suggested_epoch = cake__configuration(registers)->epoch;
+    (void)cake__order_give(registers, ids, count, &registers->controller->suggestion);
 }
 
 typedef struct change {
