@@ -549,6 +549,30 @@ static void the_units_of_a_pipeline_without_a_majority_fail_together(void **stat
     test_close(&site.test);
 }
 
+/* SELECT ends the first item, so the second one is overdue from its start. */
+static void the_units_of_an_overdue_item_fail_together(void **state)
+{
+    site_t site;
+    client_t client;
+    size_t errors = 0;
+    open_shards(&site);
+    client_open(&client, &site.test.voting.cluster, 1);
+    test_pipeline_t *text = new_pipeline(&site);
+    queue_command(text, "SET a 1\r\nSELECT 0");
+    for (unsigned i = 0; i < 10; i++)
+        queue_command(text, "MSET %s 1 %s 1", key_on(&site, 2, 0).text, key_on(&site, 3, 0).text);
+    cluster_cut_off(&site.test.voting.cluster, 1, true);
+    wait_ms(&site.test, 5000);
+    client_send(&client, cake__buf_slice(&text->body));
+    wait_ms(&site.test, 13000);
+    for (size_t i = 0; i < client.in.len; i++)
+        errors += client.in.data[i] == '-';
+    assert_int_equal(errors, 11);
+    free_pipeline(text);
+    client_close(&client);
+    test_close(&site.test);
+}
+
 static void the_units_that_wait_for_one_lock_fail_together(void **state)
 {
     site_t site;
@@ -705,6 +729,7 @@ int main(void)
         cmocka_unit_test(a_follower_does_not_read_a_locked_key),
         cmocka_unit_test(a_follower_leaves_its_reads_to_the_leader_during_a_large_transaction),
         cmocka_unit_test(the_units_of_a_pipeline_without_a_majority_fail_together),
+        cmocka_unit_test(the_units_of_an_overdue_item_fail_together),
         cmocka_unit_test(the_units_that_wait_for_one_lock_fail_together),
         cmocka_unit_test(the_replies_of_an_unfinished_round_count_and_leave_with_their_client),
         cmocka_unit_test(replies_that_wait_in_a_route_count_as_client_memory),

@@ -105,6 +105,14 @@ static void fail_unreachable_units(cake__routing_t *route)
     collect_replies(route);
 }
 
+/* A caller that gives up on every delayed unit has already waited long enough. */
+static bool is_timeout(const cake__routing_t *route, int err)
+{
+    const cake__route_caller_t *caller = &route->caller;
+    const bool is_overdue = err != 0 && caller->is_abandoned != NULL && caller->is_abandoned(caller->arg, true);
+    return cake__consistent_has_timed_out(route->consistent, err, is_overdue ? 0 : route->start_ns);
+}
+
 /* The parts release their results, because the route may be idle for as long as its client reads nothing. */
 static void end_round(cake__routing_t *route)
 {
@@ -118,8 +126,7 @@ static void end_round(cake__routing_t *route)
         part->traces = cake__reader(part->result.traces.data, part->result.traces.len);
         if (part->err == 0 && part->result.replies.len > 0)
             cake__put_bytes(&route->uses, part->result.uses.data, part->result.uses.len);
-        route->has_timed_out |=
-            part->count > 0 && cake__consistent_has_timed_out(route->consistent, part->err, route->start_ns);
+        route->has_timed_out |= part->count > 0 && is_timeout(route, part->err);
     }
     collect_replies(route);
     if (route->has_timed_out)
@@ -227,7 +234,7 @@ static void on_child_result(int err, cake_slice_t bytes, void *arg)
     const cake_slice_t trace = cake__get_string(&traces, SIZE_MAX), reply = cake__get_string(&replies, SIZE_MAX);
     if (err == 0)
         adopt_uses(route, child, result.uses);
-    const bool has_timed_out = cake__consistent_has_timed_out(route->consistent, err, route->start_ns);
+    const bool has_timed_out = is_timeout(route, err);
     route->has_timed_out |= has_timed_out;
     if ((child->limits & CAKE__BUNDLE) != 0) {
         end_bundle(child, err, trace, reply);
