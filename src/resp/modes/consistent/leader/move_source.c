@@ -74,8 +74,8 @@ static void queue_again(cake__runner_t *runner, cake__effect_writer_t *block, ca
         outflow->blocks.err = CAKE_ETOOBIG;
 }
 
-/* The target may lack the source of a key that is renamed or copied. A unit with such an effect therefore sends its keys
- * as they are now. */
+/* The target may lack the source of a key that is renamed or copied. A unit with such an effect therefore sends its
+ * keys as they are now. */
 static void queue_effects(cake__runner_t *runner, cake_slice_t effects, bool has_transfer)
 {
     cake__outflow_t *outflow = &runner->shard_state.outflow;

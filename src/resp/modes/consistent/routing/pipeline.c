@@ -92,8 +92,8 @@ static void fail_open_units(cake__routing_t *route, int err)
     answer_with_replies(route, earlier_count);
 }
 
-/* The later units have already waited for as long as the unit that has timed out. If they need a shard without a leader,
- * they would otherwise time out one after the other. */
+/* The later units have already waited for as long as the unit that has timed out. If they need a shard without a
+ * leader, they would otherwise time out one after the other. */
 static void fail_unreachable_units(cake__routing_t *route)
 {
     CAKE__OPEN_UNITS_FOR_EACH(unit, route, route->answered)

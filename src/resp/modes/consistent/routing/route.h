@@ -19,7 +19,7 @@ typedef struct cake__route_caller {
     cake_group_fn fn; /* The function receives an encoded cake__item_result_t or an error, never during the start. */
     cake__group_abandoned_fn is_abandoned; /* The function may be NULL. */
     void *arg;
-    /* Unless it is NULL, this function is called when cake__route_early_bytes has grown. It must not release the route. */
+    /* This optional function is called when cake__route_early_bytes has grown. It must not release the route. */
     void (*on_early_replies)(void *arg);
     bool awaits_commit;   /* The result waits until every shard has applied the transaction. */
     bool sees_all_shards; /* The first result of a pipeline includes the effects of all reachable shards. */
