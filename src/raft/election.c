@@ -6,13 +6,19 @@
  * or has been removed therefore cannot depose a working leader. */
 #include "raft/internal.h"
 
-/* Thesis 4.2.2: until the removal of a voter is committed, that voter may be the only member that can win. */
+/* Thesis 4.2.2: until the removal of a voter is committed, that voter may be the only member that can win.
+ *
+ * A learner may be that member too. Suppose that voter A has an uncommitted entry that promotes learner D, and that a
+ * later leader sends D a newer entry and then fails. A needs the vote of D, which D must refuse, and the remaining
+ * voter may need the vote of A. D then campaigns with the votes of its own configuration, and hands over afterward. */
 static bool may_campaign(const cake__raft_t *raft)
 {
     cake__raft_config_t previous;
     if (raft->role == CAKE__RAFT_LEADER)
         return false;
     if (cake__raft_config_is_voter(&raft->config, raft->self))
+        return true;
+    if (raft->following.blocks_election && cake__raft_config_find(&raft->config, raft->self) >= 0)
         return true;
     if (raft->config_index <= raft->commit)
         return false;
@@ -99,6 +105,8 @@ void cake__raft_on_pre_vote(cake__raft_t *raft, const cake__raft_message_t *requ
 
     /* Thesis 4.2.3: a member that has a working leader supports no other candidate. */
     const bool is_granted = is_newer && raft->leader == 0 && is_up_to_date(raft, request);
+    raft->following.blocks_election |=
+        is_newer && raft->leader == 0 && !is_granted && !cake__raft_config_is_voter(&raft->config, raft->self);
     const cake__raft_message_t reply = {
         .kind = CAKE__RAFT_PRE_VOTE_REPLY, .is_rejected = !is_granted, .term = is_granted ? request->term : 0};
     cake__raft_send(raft, request->from, reply);

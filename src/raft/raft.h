@@ -97,6 +97,7 @@ typedef struct cake__raft_following {
     uint64_t snapshot_index; /* This is the index of the snapshot that is arriving. */
     uint64_t chunk;          /* This is the next chunk of that snapshot. */
     bool is_reply_due;       /* The next FLUSH replies even if no further entry has reached the disk. */
+    bool blocks_election;    /* A candidate has needed this member's vote, but has an older log. */
 } cake__raft_following_t;
 
 /* The host may read all members. Invariant: log.base <= snapshot.index <= commit <= log.last. */

@@ -50,6 +50,7 @@ static uint64_t hash_node(uint64_t hash, const raft_node_t *node)
     hash = HASH(hash, raft->self, raft->leader, raft->role, raft->votes, raft->is_vote_unsent, raft->hard.term,
                 raft->hard.voted_for, raft->commit, raft->snapshot.index, raft->log.base, raft->log.stable);
     hash = HASH(hash, f->match, f->commit, f->acknowledged, f->round, f->snapshot_index, f->chunk, f->is_reply_due);
+    hash = HASH(hash, f->blocks_election);
     hash = HASH(hash, node->storing.author, node->storing.state, node->storing.number, node->stored.author,
                 node->stored.state, node->stored.number, node->read.round, node->read.index, node->read_floor);
     for (uint64_t index = raft->log.base + 1; index <= raft->log.last; index++)

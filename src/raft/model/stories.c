@@ -329,6 +329,25 @@ static void a_learner_that_missed_its_promotion_still_votes(void **state)
     assert_true(is_leader(B));
 }
 
+/* A and B are a majority of the committed voters. A needs the vote of D, whose log is newer, and B needs that of A. */
+static void a_learner_that_blocks_every_voter_campaigns(void **state)
+{
+    start_led_by_a(A | B | C);
+    add_learner(A, D);
+    assert_int_equal(node_set_voters(A, A | C | D), 0);
+    cluster_settle(A);
+    lose_packets();
+    assert_true(run_campaign(C, B));
+    cluster_settle(C | D);
+    lose_packets();
+    node_restart(A);
+    assert_false(run_campaign(B, A | D));
+    assert_false(run_campaign(A, B | D));
+    assert_true(run_campaign(D, A | B));
+    cluster_settle(A | B | D);
+    assert_true(is_leader(A) || is_leader(B));
+}
+
 static void joint_consensus_requires_both_majorities(void **state)
 {
     const unsigned single_majorities[] = {A | D | E, A | B | C};
@@ -636,6 +655,7 @@ int main(void)
         STORY(reads_need_no_disk),
         STORY(a_learner_receives_the_log_but_is_in_no_quorum),
         STORY(a_learner_that_missed_its_promotion_still_votes),
+        STORY(a_learner_that_blocks_every_voter_campaigns),
         STORY(joint_consensus_requires_both_majorities),
         STORY(an_isolated_leader_cannot_remove_the_majority),
         STORY(a_removed_leader_hands_over_with_a_read_pending),
