@@ -101,7 +101,7 @@ static void the_items_of_a_pipeline_do_not_time_out_one_after_the_other(void **s
     size_t errors = 0;
     cluster_cut_off(cluster_of(site), 3, true);
     wait_ms(&site->base.test, 3000);
-    say_often(client, "SELECT 0\r\nSET k v\r\n", 3);
+    say(client, "SET k v\r\nSELECT 0\r\nSET k v\r\nSELECT 0\r\nSET k v\r\n");
     wait_ms(&site->base.test, 13000);
     for (size_t i = 0; i < client->in.len; i++)
         errors += client->in.data[i] == '-';
