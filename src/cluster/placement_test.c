@@ -226,7 +226,10 @@ static void a_drained_node_delivers_its_writes_and_never_returns(void **state)
     assert_int_equal(put_text(&test.voting.cluster, 4, "a", "x", CAKE_NONE), CAKE_ENOTJOINED);
     kill_node(&test, 4);
     expect(&test, 1, drain(4, false), CAKE_ETIMEDOUT, "may have undelivered writes");
+    cluster_cut_off(&test.voting.cluster, 4, true); /* Only its disk can tell node 4 about the drain. */
     restart_node(&test, 4);
+    assert_int_equal(put_text(&test.voting.cluster, 4, "a", "y", CAKE_NONE), CAKE_ENOTJOINED);
+    cluster_cut_off(&test.voting.cluster, 4, false);
     wait_ms(&test, 20000);
     for (int id = 1; id <= 3; id++)
         refusing[id].err = 0;
@@ -261,6 +264,12 @@ static void a_node_whose_drain_was_abandoned_accepts_writes_again(void **state)
     cluster_cut_off(&test.voting.cluster, 4, false);
     wait_ms(&test, 60000);
     assert_false(cake__voter_facts(registers_on(&test, 4)).is_draining);
+    kill_node(&test, 4);
+    cluster_cut_off(&test.voting.cluster, 4, true);
+    restart_node(&test, 4);
+    assert_int_equal(put_text(&test.voting.cluster, 4, "c", "z", CAKE_NONE), 0);
+    cluster_cut_off(&test.voting.cluster, 4, false);
+    wait_ms(&test, 20000);
 
     for (int id = 1; id <= 3; id++) /* A second drain must also deliver the later write. */
         refusing[id].err = CAKE_EIO;

@@ -50,14 +50,15 @@ static int note_meta(void *arg, cake_slice_t name, cake_slice_t value)
 static int erase_and_join(cake_storage_t *storage, const peer_metas_t *metas)
 {
     cake__reader_t names = cake__reader(metas->names.data, metas->names.len);
-    cake_meta_write_t *writes = cake__calloc(metas->names.alloc, metas->count + 2, sizeof *writes);
+    cake_meta_write_t *writes = cake__calloc(metas->names.alloc, metas->count + 3, sizeof *writes);
     if (writes == NULL)
         return CAKE_ENOMEM;
     for (size_t i = 0; i < metas->count; i++)
         writes[i].name = cake__get_string(&names, META_NAME_BYTES);
     writes[metas->count] = (cake_meta_write_t){cake__slice_str(CAKE_JOINED_META), cake__slice_str("\1")};
     writes[metas->count + 1].name = cake__slice_str(CAKE__RETIRED_META); /* A drain concerns only the old cluster. */
-    const int err = storage->ops->write(storage, &(cake_batch_t){.metas = writes, .meta_count = metas->count + 2});
+    writes[metas->count + 2].name = cake__slice_str(CAKE__RETIRING_META);
+    const int err = storage->ops->write(storage, &(cake_batch_t){.metas = writes, .meta_count = metas->count + 3});
     cake__free(metas->names.alloc, writes);
     return err;
 }

@@ -80,6 +80,7 @@ typedef struct {
     cake__servings_t servings;
     cake__watching_t watching;
     cake__ending_t ending;
+    cake__retiring_mark_t retiring_mark;
 } house_t;
 
 static void on_close_timer(void *arg);
@@ -375,6 +376,8 @@ static int on_own_meta(void *arg, cake_slice_t name, cake_slice_t value)
         opening->err = load_clock_bound(store, value);
     else if (cake__slice_equal(name, cake__slice_str(CAKE__RETIRED_META)))
         opening->err = cake__retirement_refuse(store);
+    else if (cake__slice_equal(name, cake__slice_str(CAKE__RETIRING_META)))
+        store->is_retiring = store->retiring_mark->is_stored = true;
     return opening->err;
 }
 
@@ -418,6 +421,7 @@ static void furnish(house_t *house)
 {
     cake_store_t *store = &house->store;
     store->documents = &house->documents;
+    store->retiring_mark = &house->retiring_mark;
     store->dead_ranges = &house->dead_ranges;
     store->lanes = &house->lanes;
     store->purges = &house->purges;

@@ -9,6 +9,8 @@
 #include "store/replicas/peers.h"
 #include "store/writing/write.h"
 
+#define MARK_ATTEMPTS 10u
+
 typedef struct {
     cake__held_t *keyspace;
     cake__context_t context;
@@ -69,9 +71,36 @@ static bool has_received(const cake__peer_t *peer, const retirement_t *retiremen
     return true;
 }
 
+static void on_retiring_mark_written(cake__task_t *task, int err)
+{
+    cake__retiring_mark_t *mark = CAKE_CONTAINER_OF(task, cake__retiring_mark_t, task);
+    mark->is_writing = false;
+    mark->failures = err == 0 ? 0 : mark->failures + 1;
+    if (err == 0)
+        mark->is_stored = mark->write.value.data != NULL;
+}
+
+/* Returns whether the disk agrees with store->is_retiring. A broken disk counts, or its node could never leave. */
+static bool save_retiring_mark(cake_store_t *store)
+{
+    cake__retiring_mark_t *mark = store->retiring_mark;
+    if (mark->is_writing)
+        return false;
+    if (mark->is_stored == store->is_retiring && mark->failures == 0)
+        return true;
+    mark->is_writing = true;
+    mark->write = (cake_meta_write_t){.name = cake__slice_str(CAKE__RETIRING_META)};
+    if (store->is_retiring)
+        mark->write.value = cake__slice_str("1");
+    mark->task = (cake__task_t){.finish = on_retiring_mark_written, .metas = &mark->write, .meta_count = 1};
+    cake__lane_submit(&store->lanes->all[0], &mark->task);
+    return mark->failures >= MARK_ATTEMPTS;
+}
+
 bool cake__store_deliver(cake_store_t *store)
 {
     store->is_retiring = true;
+    const bool is_saved = save_retiring_mark(store);
     if (store->retirement == NULL && cake__list_is_empty(&store->writing->calls))
         copy_contexts(store);
     if (store->retirement == NULL)
@@ -88,7 +117,7 @@ bool cake__store_deliver(cake_store_t *store)
             cake__pulse_peer(peer);
         }
     }
-    return live > 0 && lacking == 0;
+    return is_saved && live > 0 && lacking == 0;
 }
 
 /* A later drain has to copy the contexts again. */
@@ -97,6 +126,7 @@ void cake__store_stay(cake_store_t *store)
     if (store->is_retired)
         return;
     store->is_retiring = false;
+    (void)save_retiring_mark(store);
     cake__retirement_free(store);
 }
 
