@@ -701,6 +701,49 @@ static void a_copy_into_a_moving_bucket_reaches_the_target_with_its_value(void *
     test_close(&site.test);
 }
 
+static void release_after_error(int err, cake_slice_t bytes, void *arg)
+{
+    test_pipeline_t *pipeline = arg;
+    assert_int_equal(err, CAKE_EUNCERTAIN);
+    pipeline->is_done = true;
+    cake__route_release(pipeline->route);
+}
+
+static bool assert_not_released(void *arg, bool is_delayed)
+{
+    assert_false(((const test_pipeline_t *)arg)->is_done);
+    return false;
+}
+
+static int start_and_stop_routes(void *arg)
+{
+    test_pipeline_t *pipeline = arg;
+    cake__consistent_t *consistent = pipeline->consistent;
+    const cake__route_caller_t caller = {release_after_error, assert_not_released, pipeline};
+    pipeline->item.body = cake__buf_slice(&pipeline->body);
+    assert_int_equal(cake__route_start(consistent, &pipeline->item, &caller, &pipeline->route), 0);
+    assert_true(pipeline->route->pending > 0);
+    consistent->sharding.is_stopped = true;
+    cake__routes_stop(consistent);
+    consistent->sharding.is_stopped = false;
+    return 0;
+}
+
+/* The pipeline ends before the routes of its units, and the caller may free its memory at that time. */
+static void a_released_route_does_not_ask_its_caller(void **state)
+{
+    site_t site;
+    open_shards(&site);
+    test_pipeline_t *pipeline = new_pipeline(&site);
+    for (unsigned i = 0; i < 2; i++)
+        queue_command(pipeline, "MSET %s 1 %s 1", key_on(&site, 2, i).text, key_on(&site, 3, i).text);
+    assert_int_equal(cake__run_on_loop(pipeline->consistent->store->env, start_and_stop_routes, pipeline), 0);
+    wait_ms(&site.test, 1000);
+    assert_true(pipeline->is_done);
+    test_close(&site.test);
+    free_pipeline(pipeline);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -735,6 +778,7 @@ int main(void)
         cmocka_unit_test(replies_that_wait_in_a_route_count_as_client_memory),
         cmocka_unit_test(a_blocking_read_in_a_pipeline_waits_for_its_entry),
         cmocka_unit_test(a_copy_into_a_moving_bucket_reaches_the_target_with_its_value),
+        cmocka_unit_test(a_released_route_does_not_ask_its_caller),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -542,6 +542,8 @@ void cake__route_release(cake__routing_t *route)
     if (route == NULL)
         return;
     route->is_released = true;
+    route->caller.is_abandoned = NULL; /* The route may outlive its caller, because it awaits its parts and children. */
+    route->caller.on_early_replies = NULL;
     settle_route(route);
 }
 

@@ -31,7 +31,7 @@ typedef struct cake__route_caller {
  * and may repeat the `uses` of an earlier result. Returns 0, CAKE_ENOMEM or CAKE_ECLOSED. */
 int cake__route_start(cake__consistent_t *consistent, const cake__item_t *item, const cake__route_caller_t *caller,
                       cake__routing_t **out);
-/* route may be NULL. */
+/* The route calls none of the caller's functions afterwards. route may be NULL. */
 void cake__route_release(cake__routing_t *route);
 /* Returns how many units the route has taken on but not answered. They may have run, so the caller has to ask for
  * their replies with cake__route_continue, which returns 0 or CAKE_ECLOSED. */
