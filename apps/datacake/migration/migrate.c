@@ -18,6 +18,7 @@
 
 #include <poll.h>
 #include <signal.h>
+#include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <unistd.h>
@@ -70,8 +71,8 @@ typedef struct migration {
 } migration_t;
 
 /* The first signal finishes a migration that is ready, and the second aborts it. SIGHUP always aborts. After an abort,
- * the next signal kills the process. */
-static volatile sig_atomic_t signal_count;
+ * the next signal kills the process. The handler may run on any thread. */
+static atomic_int signal_count;
 
 static void on_signal(int number)
 {
