@@ -536,14 +536,14 @@ static void the_units_of_a_pipeline_without_a_majority_fail_together(void **stat
 {
     site_t site;
     open_shards(&site);
-    const test_key_t a = key_on(&site, 2, 0), b = key_on(&site, 3, 0);
+    test_key_t keys[7];
+    for (unsigned i = 0; i < CAKE_COUNT_OF(keys); i++)
+        keys[i] = key_on(&site, 2 + (int)(i % 2), i);
     cluster_cut_off(&site.test.voting.cluster, 1, true);
     wait_ms(&site.test, 5000);
     test_pipeline_t *pipeline = new_pipeline(&site);
-    for (unsigned i = 0; i < 3; i++) {
-        queue_command(pipeline, "MSET %s 1 %s 1", a.text, b.text);
-        queue_command(pipeline, "RENAME %s %s", a.text, b.text);
-    }
+    for (size_t i = 1; i < CAKE_COUNT_OF(keys); i++)
+        queue_command(pipeline, "RENAME %s %s", keys[i - 1].text, keys[i].text);
     assert_in_range(finish_pipeline(&site, pipeline), 10000, 12000);
     assert_replies(&site, pipeline, "failed;failed;failed;failed;failed;failed;");
     test_close(&site.test);
