@@ -153,7 +153,8 @@ typedef struct cake__group_request {
     bool is_windowed;
 } cake__group_request_t;
 
-/* An ECHO record answers a PROBE, and repeats its run and its round (replica_reads.h). */
+/* A node confirms its reads by sending a PROBE to the voters, which answer with this ECHO record (replica_reads.h). The
+ * members `run` and `round` are copied from the PROBE, and identify it. */
 typedef struct cake__group_echo {
     uint64_t run;
     uint64_t round;

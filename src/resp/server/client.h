@@ -20,7 +20,7 @@ typedef struct cake__connection {
     uint64_t taken;           /* The client had received so many bytes when stall_timer was started. */
     uint64_t bytes_in;
     uint64_t bytes_out;
-    size_t pending_bytes;    /* The modes held replies of this size at the last measurement (mode.h). */
+    size_t pending_bytes;    /* At the last measurement, replies of this size were not yet in the output (mode.h). */
     size_t buffered;         /* The buffers had this size when they were last measured (protection.h). */
     uint64_t arrived_ns;     /* The oldest command without a reply arrived at this time. It is 0 if none is timed. */
     uint64_t timed_commands; /* The session had finished this many commands when latencies were last recorded. */

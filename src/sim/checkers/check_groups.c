@@ -112,7 +112,8 @@ static void start_incarnation(cake__observed_group_t *group, uint64_t incarnatio
     group->incarnation = incarnation;
 }
 
-/* A majority of at most two nodes needs them all. A joint configuration needs a majority of both of its sets. */
+/* Returns the nodes without which the group has no majority: those in a set of only one or two voters. A joint
+ * configuration has two sets to check, the old voters and the new ones. */
 static uint64_t find_essential_nodes(const cake__trial_node_t *node, const char *name)
 {
     const cake_group_t *group = cake__map_get(&node->group_host->groups->by_name, cake__slice_str(name));

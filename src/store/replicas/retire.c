@@ -80,7 +80,8 @@ static void on_retiring_mark_written(cake__task_t *task, int err)
         mark->is_stored = mark->write.value.data != NULL;
 }
 
-/* Returns whether the disk agrees with store->is_retiring. A broken disk counts, or its node could never leave. */
+/* Starts to store or delete the mark, so that it matches store->is_retiring. Returns true once it matches, and also
+ * after MARK_ATTEMPTS failed writes, because a node with a broken disk must still be able to leave. */
 static bool save_retiring_mark(cake_store_t *store)
 {
     cake__retiring_mark_t *mark = store->retiring_mark;

@@ -96,7 +96,7 @@ static void change_key(order_trial_t *trial, uint32_t key, bool is_put)
     cake__page_pool_collect(&trial->pool, 2);
 }
 
-/* The clone replaces the order, so a page or a blob that they shared would be freed twice. */
+/* Frees the original and continues with its clone. If the two shared any memory, it would be freed twice. */
 static void replace_with_clone(order_trial_t *trial)
 {
     cake__order_t clone = {0};

@@ -531,7 +531,7 @@ static void the_units_of_a_bundle_stop_at_maxmemory(void **state)
     test_close(&site.test);
 }
 
-/* Each unit has to follow the previous one, so only the first unit is sent. */
+/* Each RENAME uses a key of the previous one and has to wait for it, so only the first one is sent. */
 static void the_units_of_a_pipeline_without_a_majority_fail_together(void **state)
 {
     site_t site;

@@ -10,7 +10,8 @@
 #define DATASET_FACTOR 4u          /* Cloning a dataset this often takes less time than loading its snapshot. */
 #define ROOM_SHARE     8u          /* The clones use at most this fraction of the room on the disk. */
 
-/* The effects of a prepared transaction are part of snapshots, which earlier versions must be able to use. */
+/* A transaction that is prepared for a two-phase commit never uses the effect COPY. Snapshots store the pending effects
+ * of such transactions, and version 0.4.0 must be able to apply them. */
 static bool may_clone(const cake__runner_t *runner)
 {
     return runner->has_copy_effect &&

@@ -126,7 +126,7 @@ static void a_prepared_command_on_a_whole_database_locks_the_shard(void **state)
     test_close(&site.test);
 }
 
-/* A node of an earlier version may receive the prepared effects in a snapshot. */
+/* Snapshots store the effects of a prepared transaction, and version 0.4.0 cannot apply the effect COPY. */
 static void a_prepared_copy_contains_its_value(void **state)
 {
     site_t site;
