@@ -47,7 +47,8 @@
  *   SETTINGS          follows the settings of the cluster, if it is a server (cluster/for_server.h), deletes a
  *                     stored setting of the consistent databases, and obeys the pause in the cluster record
  *   PIPELINES         runs transactions inside a pipeline (resp/modes/consistent/formats/item.h), confirms the
- *                     reads of followers (group/executor/replica_reads.h), and applies the effect COPY */
+ *                     reads of followers (group/executor/replica_reads.h), and applies the effect COPY
+ *   CROSS_SHARD       runs any command across the shards of a database (resp/modes/consistent/formats/transcript.h) */
 #define CAKE__FEATURES(X)                                                                                              \
     X(TELLS, 0, "versions")                                                                                            \
     X(SETTLES, 1, "settling")                                                                                          \
@@ -71,7 +72,8 @@
     X(OWNERS, 34, "recorded owners of buckets")                                                                        \
     X(LINEAGES, 35, "lost shards and lineages of keyspaces")                                                           \
     X(SETTINGS, 36, "cluster settings")                                                                                \
-    X(PIPELINES, 37, "mixed pipelines and reads on followers")
+    X(PIPELINES, 37, "mixed pipelines and reads on followers")                                                         \
+    X(CROSS_SHARD, 38, "commands and scripts across shards")
 
 typedef enum cake__feature {
 #define CAKE__FEATURE_ENUM(name, bit, text) CAKE__FEATURE_##name = (bit),

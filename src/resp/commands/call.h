@@ -40,7 +40,15 @@ struct cake__resp_call {
     cake__capabilities_t db;
     bool is_error_counted; /* An error reply only passes on the error of a nested command. */
     uint32_t hits, misses; /* MGET counts its keys here for the metrics. Other commands leave both members 0. */
+    /* If the admission of a nested command sets this function, it runs instead of the function of the row. */
+    void (*substitute)(cake__resp_call_t *call);
 };
+
+/* Runs a command of a script or transaction after its admission. */
+static inline void cake__call_run(cake__resp_call_t *call)
+{
+    (call->substitute != NULL ? call->substitute : call->command->run)(call);
+}
 
 /* ---- The caller -------------------------------------------------------------------------------------------------- */
 

@@ -203,6 +203,17 @@ typedef struct cake__wait {
     uint64_t most;      /* The command takes at most this many elements from a key. It only reads if the number is 0. */
 } cake__wait_t;
 
+/* A command on several shards works with copies of the keys of other shards. An *excerpt* says how much of a value the
+ * command needs, so that its cost does not depend on the size of the value. */
+typedef struct cake__excerpt {
+    bool has_string;   /* Otherwise, the copy of a string is empty. */
+    uint64_t ends;     /* The copy of a collection has this many members from each end. UINT64_MAX means all. */
+    cake__buf_t names; /* The copy also has the members with the names in these strings. */
+    /* Unless there are none, the command needs only the members that the smallest of these keys also has. */
+    const cake_slice_t *filters;
+    size_t filter_count;
+} cake__excerpt_t;
+
 typedef struct cake__command {
     const char *name; /* The name is in lowercase. */
     void (*run)(cake__resp_call_t *call);
@@ -232,6 +243,8 @@ typedef struct cake__command {
     size_t (*find_pattern)(const cake_slice_t *argv, size_t argc);
     /* A command that blocks on keys needs this function. Invalid arguments may be reported as keys. */
     cake__wait_t (*describe_wait)(const cake__resp_call_t *call);
+    /* Narrows the excerpt of one of the keys, which initially covers the whole value. The arguments may be invalid. */
+    void (*narrow_excerpt)(const cake__resp_call_t *call, cake_slice_t key, cake__excerpt_t *excerpt);
     /* The manual shows these texts if the flags do not say what works in mode data, or which right is required. */
     const char *doc_in_data;
     const char *doc_right;

@@ -382,7 +382,7 @@ static void run_dbsize(cake__resp_call_t *call)
 /* Returns the next key after a random hash that the guard lists, or NULL. */
 static const cake__object_t *pick_listed_key(cake__txn_t *txn, const cake__key_table_t *keys)
 {
-    const uint64_t start = cake__draw_u64(txn->store->env) % CAKE__HASH_END;
+    const uint64_t start = cake__txn_random(txn) % CAKE__HASH_END;
     cake__key_walk_t walks[] = {cake__key_table_walk(keys, start, CAKE__HASH_END),
                                 cake__key_table_walk(keys, 0, start)};
     for (size_t i = 0; i < CAKE_COUNT_OF(walks); i++) {
@@ -406,7 +406,7 @@ static void run_randomkey(cake__resp_call_t *call)
     const cake__key_table_t *keys = &txn->direct->dataset->dbs[txn->direct->db]->objects;
     const cake__object_t *object = NULL;
     while (object == NULL && keys->count > 0 && txn->err == 0) {
-        const cake__object_t *picked = cake__key_table_pick(keys, cake__draw_u64(txn->store->env));
+        const cake__object_t *picked = cake__key_table_pick(keys, cake__txn_random(txn));
         if (!cake__direct_lists(txn->direct, cake__object_key(picked)) && (picked = pick_listed_key(txn, keys)) == NULL)
             break;
         object = cake__direct_peek(txn, cake__object_key(picked));

@@ -30,6 +30,7 @@ static const char *build_call(lua_State *lua, cake__resp_call_t *call)
     call->argv = args;
     call->argc = (size_t)count;
     call->command = NULL;
+    call->substitute = NULL;
     call->reply = (cake__reply_t){.out = &scripts->out, .version = scripts->version};
     cake__buf_clear(&scripts->out);
     if (scripts->is_loading)
@@ -118,7 +119,7 @@ static bool run(lua_State *lua, cake__resp_call_t *call)
     if (call->command->role == ROLE_SELECT)
         select_database(cake__scripts_in(lua), call);
     else
-        call->command->run(call);
+        cake__call_run(call);
     cake__txn_release(call->txn);
     if (ops->cancel_block(call)) { /* A script never blocks. */
         cake__buf_clear(&call->caller->resume);

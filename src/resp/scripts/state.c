@@ -7,6 +7,7 @@
 #include <lauxlib.h>
 
 #include "resp/scripts/script.h"
+#include "types/engine/direct.h"
 
 #define STEPS_PER_MS     400000u /* Simulated time stands still, so there the number of steps limits a script. */
 #define STEPS_GUARANTEED 5000u   /* A script gets this many steps even if the machine or its disk stalls. */
@@ -355,7 +356,8 @@ static void set_limits(cake__scripts_t *scripts, cake__resp_call_t *call, const 
     scripts->bytes_max = scripts->bytes + CAKE__SCRIPT_BYTES;
     scripts->is_read_only = scripts->is_loading = scripts->has_switched_db = scripts->is_in_cjson = false;
     scripts->problem = NULL;
-    cake__random_init(&scripts->random, start->seed + ++scripts->runs);
+    const bool is_repeatable = call->txn->direct != NULL && call->txn->direct->random_state != 0;
+    cake__random_init(&scripts->random, is_repeatable ? cake__txn_random(call->txn) : start->seed + ++scripts->runs);
     set_hook(scripts->lua);
 }
 

@@ -216,7 +216,7 @@ static void run_queued(cake__resp_call_t *exec)
                    cake__db_of(command, session->state.db) != session->state.multi.db) {
             cake__reply_error(&call.reply, "NOPERM the preceding SELECT was denied");
         } else if (cake__command_admit(&call)) {
-            command->run(&call);
+            cake__call_run(&call);
             cake__txn_release(exec->txn);
             cake__command_record(&call, false, reply_start);
         }

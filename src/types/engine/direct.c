@@ -27,6 +27,13 @@ static bool spend_budget(cake__txn_t *txn)
     return cake__direct_spend(txn, 1);
 }
 
+uint64_t cake__txn_random(cake__txn_t *txn)
+{
+    if (txn->direct == NULL || txn->direct->random_state == 0)
+        return cake__draw_u64(txn->store->env);
+    return cake__mix64(txn->direct->random_state += 2);
+}
+
 uint64_t cake__max_string_bytes(const cake__txn_t *txn)
 {
     return txn->direct != NULL && txn->direct->max_string_bytes != 0 ? txn->direct->max_string_bytes

@@ -27,6 +27,11 @@ typedef struct cake__guard {
     bool (*may_drop)(const struct cake__direct *direct, unsigned db, cake_slice_t key);
     /* Returns the number of the keys that `lists` accepts. The transaction may fail instead. */
     size_t (*count)(cake__txn_t *txn);
+    /* Returns whether `admits` has provided a copy of this key from another shard. */
+    bool (*is_copy)(const struct cake__direct *direct, unsigned db, cake_slice_t key);
+    /* Runs a command on the original of such a key. Returns the reply, which is empty while it is unknown. */
+    cake_slice_t (*call_owner)(cake__txn_t *txn, cake_slice_t key, const cake_slice_t *argv, size_t argc,
+                               unsigned protocol);
 } cake__guard_t;
 
 typedef struct cake__direct {
@@ -54,6 +59,7 @@ typedef struct cake__direct {
     bool counts_uses;       /* The eviction policy is LFU. */
     bool has_ranges;        /* All nodes understand the effects that require the feature RANGES. */
     const void *used_key;   /* The current command has counted a use of the key at this address. */
+    uint64_t random_state;  /* The commands derive their random numbers from this odd number, unless it is 0. */
     uint64_t use_count;     /* This counter stands in for the random numbers of LFU. */
     uint64_t script_uses;   /* This counter orders the stored scripts for eviction. */
     uint64_t unlogged_work; /* The effects take this many more operations to apply than their size suggests. */
@@ -85,6 +91,14 @@ static inline bool cake__direct_may_drop(const cake__direct_t *direct, unsigned 
     return direct->guard == NULL || direct->guard->may_drop(direct, db, key);
 }
 
+static inline bool cake__direct_is_copy(const cake__direct_t *direct, unsigned db, cake_slice_t key)
+{
+    return direct != NULL && direct->guard != NULL && direct->guard->is_copy(direct, db, key);
+}
+
+/* Returns a random number. A transaction across shards gets the same numbers in each of its runs. The transaction may
+ * be of any mode. */
+uint64_t cake__txn_random(cake__txn_t *txn);
 /* Charges this many operations to the budget. Returns whether the transaction may continue. */
 bool cake__direct_spend(cake__txn_t *txn, size_t operations);
 /* Returns the maximum length of a string. The transaction may be of any mode. */

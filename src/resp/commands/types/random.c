@@ -2,6 +2,7 @@
 #include "resp/commands/args.h"
 #include "resp/commands/types/collections.h"
 #include "resp/commands/registry.h"
+#include "types/engine/direct.h"
 
 #define REPEATED_MAX 100000 /* The client chooses the size of a sample with repetitions, so it needs a limit. */
 #define FEW          64u    /* A sample of less than one in this many members is looked up by rank. */
@@ -67,7 +68,7 @@ void cake__pick_elements(cake__resp_call_t *call, int64_t count, bool with_value
     cake__listing_init(out, call);
     out->omits_values = !with_values;
     sample.order = cake__elements_order(call->txn, sample.kind, sample.key);
-    sample.seed = cake__draw_u64(call->txn->store->env);
+    sample.seed = cake__txn_random(call->txn);
     if (call->db.has_dataset && !sample.repeats && wanted >= sample.order->count)
         cake__listing_add_span(out, sample.kind, sample.key, (cake__span_t){.count = wanted});
     else if (sample.order->count > 0)
