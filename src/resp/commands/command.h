@@ -304,6 +304,12 @@ static inline bool cake__runs_scripts(const cake__command_t *command)
     return command->group == GROUP_SCRIPTING;
 }
 
+/* Returns whether the command is a script, a function or SORT, which may use keys that are not among its arguments. */
+static inline bool cake__has_undeclared_keys(const cake__command_t *command)
+{
+    return (cake__runs_scripts(command) && cake__has_keys(command)) || (command->flags & CMD_ANY_KEY) != 0;
+}
+
 /* Returns the position of the first key after position `after`, or 0 if there is none. Start with 0. */
 size_t cake__command_next_key(const cake__command_t *command, const cake_slice_t *argv, size_t argc, size_t after);
 /* Returns the KEY_ flags of the key at this position. For a container, they come from the subcommand. */

@@ -153,13 +153,17 @@ static bool transfer_key(cake__resp_call_t *call, const transfer_t *transfer)
     if (is_free) {
         (void)cake__direct_delete(txn, transfer->key);
         cake__notify_new(call, transfer->key);
-        if (transfer->from_event == NULL)
+        const bool crosses_shards = cake__direct_is_copy(txn->direct, source_db, call->argv[1]) ||
+                                    cake__direct_is_copy(txn->direct, transfer->db, transfer->key);
+        if (transfer->from_event == NULL || crosses_shards)
             cake__direct_copy(txn, source, source_db, transfer->key);
         else
             cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_RENAME, .key = transfer->key, .name = call->argv[1],
                                                       .other_db = source_db});
         set_usage(txn, transfer->key, 0, frequency);
         (void)switch_db(call, source_db);
+        if (transfer->from_event != NULL && crosses_shards)
+            (void)cake__direct_delete(txn, call->argv[1]);
         if (transfer->from_event != NULL)
             cake__notify_change(call, CAKE__KEY_NONE, transfer->from_event, call->argv[1]);
         (void)switch_db(call, transfer->db);

@@ -1,5 +1,5 @@
-/* slots.h decides whether a sharded database accepts a command. Only the command's keys matter, and never the layout of
- * the shards, so adding a node cannot make a command fail. */
+/* slots.h decides which commands need keys of one slot, on the Cluster port and while a node is too old to run commands
+ * across shards. Only the command's keys matter, and never the layout of the shards. */
 #ifndef CAKE_RESP_COMMANDS_SLOTS_H
 #define CAKE_RESP_COMMANDS_SLOTS_H
 

@@ -41,6 +41,7 @@ typedef enum cake__set_operator {
 } cake__set_operator_t;
 
 void cake__run_set_algebra(cake__resp_call_t *call);
+void cake__set_algebra_narrow_excerpt(const cake__resp_call_t *call, cake_slice_t key, cake__excerpt_t *excerpt);
 
 /* ---- Pops from lists and sorted sets (pop.c). A row with CMD_BLOCKING has a timeout. ----------------------------- */
 
@@ -64,6 +65,7 @@ void cake__run_mpop(cake__resp_call_t *call);         /* LMPOP, ZMPOP, BLMPOP an
 
 /* Describes the wait for the keys of the row's first key specification. */
 cake__wait_t cake__pop_describe_wait(const cake__resp_call_t *call);
+void cake__pop_narrow_excerpt(const cake__resp_call_t *call, cake_slice_t key, cake__excerpt_t *excerpt);
 
 /* Returns a pop of one element from argument 1. */
 cake__pop_t cake__pop_of(const cake__resp_call_t *call);

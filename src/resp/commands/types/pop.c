@@ -123,6 +123,16 @@ void cake__run_mpop(cake__resp_call_t *call)
     cake__pop_finish(call, &pop, CAKE__AS_PAIRS);
 }
 
+/* Only the commands with a number of keys have COUNT. The members at both ends keep the copy from becoming empty. */
+void cake__pop_narrow_excerpt(const cake__resp_call_t *call, cake_slice_t key, cake__excerpt_t *excerpt)
+{
+    int64_t count;
+    const bool has_count = call->command->keys[0].search == CAKE__KEYS_BY_COUNT &&
+                           cake__resp_integer(call->argv[call->argc - 1], &count) && count > 0;
+    excerpt->has_string = false;
+    excerpt->ends = has_count ? (uint64_t)count : 1;
+}
+
 cake__wait_t cake__pop_describe_wait(const cake__resp_call_t *call)
 {
     const cake__key_spec_t *spec = &call->command->keys[0];

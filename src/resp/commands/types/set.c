@@ -41,6 +41,13 @@ static void run_smove(cake__resp_call_t *call)
     cake__reply_integer(&call->reply, exists);
 }
 
+static void narrow_smove(const cake__resp_call_t *call, cake_slice_t key, cake__excerpt_t *excerpt)
+{
+    excerpt->has_string = false;
+    excerpt->ends = 1;
+    cake__put_string(&excerpt->names, call->argv[3]);
+}
+
 static void run_smembers(cake__resp_call_t *call)
 {
     cake__reply_all(call, CAKE__KEY_SET, NULL, CAKE__WITH_NAMES | CAKE__AS_SET);
@@ -80,19 +87,24 @@ const cake__command_t cake__set_commands[] = {
     {"scard", cake__run_count, 2, CMD_READONLY | CMD_FAST, GROUP_SET, {KEY(1, KEY_RO)}, "key", "Counts the members."},
     {"sdiff", cake__run_set_algebra, -2, CMD_READONLY | CMD_VALIDATED, GROUP_SET,
      {KEY_RANGE(1, -1, 1, KEY_RO | KEY_ACCESS)},
-     "key...", "Lists the members that only the first set has.", .variant = CAKE__DIFFERENCE},
+     "key...", "Lists the members that only the first set has.", .variant = CAKE__DIFFERENCE,
+     .narrow_excerpt = cake__set_algebra_narrow_excerpt},
     {"sdiffstore", cake__run_set_algebra, -3, CMD_WRITE | CMD_VALIDATED, GROUP_SET,
      {KEY(1, KEY_OW | KEY_UPDATE), KEY_RANGE(2, -1, 1, KEY_RO | KEY_ACCESS)},
-     "destination key...", "Stores the result of SDIFF.", .variant = CAKE__DIFFERENCE},
+     "destination key...", "Stores the result of SDIFF.", .variant = CAKE__DIFFERENCE,
+     .narrow_excerpt = cake__set_algebra_narrow_excerpt},
     {"sinter", cake__run_set_algebra, -2, CMD_READONLY | CMD_VALIDATED, GROUP_SET,
      {KEY_RANGE(1, -1, 1, KEY_RO | KEY_ACCESS)},
-     "key...", "Lists the members that all sets have.", .variant = CAKE__INTERSECTION},
+     "key...", "Lists the members that all sets have.", .variant = CAKE__INTERSECTION,
+     .narrow_excerpt = cake__set_algebra_narrow_excerpt},
     {"sintercard", cake__run_set_algebra, -3, CMD_READONLY | CMD_VALIDATED, GROUP_SET,
      {KEY_COUNT(1, KEY_RO | KEY_ACCESS)},
-     "numkeys key... [LIMIT count]", "Counts the members that all sets have.", .variant = CAKE__INTERSECTION_SIZE},
+     "numkeys key... [LIMIT count]", "Counts the members that all sets have.", .variant = CAKE__INTERSECTION_SIZE,
+     .narrow_excerpt = cake__set_algebra_narrow_excerpt},
     {"sinterstore", cake__run_set_algebra, -3, CMD_WRITE | CMD_VALIDATED, GROUP_SET,
      {KEY(1, KEY_OW | KEY_UPDATE), KEY_RANGE(2, -1, 1, KEY_RO | KEY_ACCESS)},
-     "destination key...", "Stores the result of SINTER.", .variant = CAKE__INTERSECTION},
+     "destination key...", "Stores the result of SINTER.", .variant = CAKE__INTERSECTION,
+     .narrow_excerpt = cake__set_algebra_narrow_excerpt},
     {"sismember", cake__run_get_element, 3, CMD_READONLY | CMD_FAST, GROUP_SET, {KEY(1, KEY_RO)},
      "key member", "Checks whether a set has a member."},
     {"smembers", run_smembers, 2, CMD_READONLY, GROUP_SET, {KEY(1, KEY_RO | KEY_ACCESS)}, "key", "Lists all members."},
@@ -100,7 +112,8 @@ const cake__command_t cake__set_commands[] = {
      {KEY(1, KEY_RO | KEY_ACCESS)}, "key member...", "Checks which members a set has."},
     {"smove", run_smove, 4, CMD_WRITE | CMD_ALLOW_OOM | CMD_FAST | CMD_ATOMIC | CMD_VALIDATED, GROUP_SET,
      {KEY(1, KEY_RW | KEY_ACCESS | KEY_DELETE), KEY(2, KEY_RW | KEY_INSERT)},
-     "source destination member", "Moves a member to another set."},
+     "source destination member", "Moves a member to another set.",
+     .narrow_excerpt = narrow_smove},
     {"spop", run_spop, -2, CMD_WRITE | CMD_ALLOW_OOM | CMD_FAST | CMD_ATOMIC, GROUP_SET,
      {KEY(1, KEY_RW | KEY_ACCESS | KEY_DELETE)}, "key [count]", "Pops members at random."},
     {"srandmember", run_srandmember, -2, CMD_READONLY, GROUP_SET, {KEY(1, KEY_RO | KEY_ACCESS)},

@@ -218,6 +218,18 @@ static void deliver_result(cake__resp_call_t *call, operation_t *operation)
     }
 }
 
+void cake__set_algebra_narrow_excerpt(const cake__resp_call_t *call, cake_slice_t key, cake__excerpt_t *excerpt)
+{
+    const size_t first = cake__next_key(call, cake__has_flag(call, CMD_WRITE) ? 1 : 0);
+    excerpt->has_string = false;
+    if (first == 0 || call->command->variant == CAKE__UNION)
+        return;
+    excerpt->filters = &call->argv[first];
+    excerpt->filter_count = 1;
+    for (size_t at = first; call->command->variant != CAKE__DIFFERENCE && (at = cake__next_key(call, at)) != 0;)
+        excerpt->filter_count++;
+}
+
 void cake__run_set_algebra(cake__resp_call_t *call)
 {
     const cake__set_operator_t op = (cake__set_operator_t)call->command->variant;

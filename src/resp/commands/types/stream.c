@@ -1,5 +1,9 @@
 /* stream.c has the commands on streams and their consumer groups. stream.h describes how a stream is stored. */
+#include <inttypes.h>
+#include <stdio.h>
+
 #include "resp/commands/types/stream.h"
+#include "storage/storage.h"
 
 #include "resp/commands/subcommand.h"
 
@@ -710,7 +714,43 @@ static void deliver_history(const stream_read_t *read, const cake__stream_t *str
     }
 }
 
-/* The next two functions return whether they have added the stream to the reply. */
+static bool is_on_other_shard(const cake__stream_t *stream)
+{
+    const cake__direct_t *direct = stream->call->txn->direct;
+    return cake__direct_is_copy(direct, direct->db, stream->key);
+}
+
+/* The next three functions return whether they have added the stream to the reply.
+ *
+ * The copy of a stream has no entries but the last one (narrow_xread), so its owner serves the stream alone. */
+static bool serve_from_owner(const stream_read_t *read, size_t index, const cake__stream_t *stream)
+{
+    cake__resp_call_t *call = read->call;
+    const cake__stream_id_t after = start_id(read, index, stream);
+    char count[CAKE__NUMBER_TEXT], id[2 * CAKE__NUMBER_TEXT];
+    (void)snprintf(count, sizeof count, "%" PRIu64, read->most == UINT64_MAX ? 0 : read->most);
+    (void)snprintf(id, sizeof id, "%" PRIu64 "-%" PRIu64, after.ms, after.seq);
+    cake_slice_t args[10] = {call->argv[0], cake__slice_str("count"), cake__slice_str(count)};
+    size_t argc = 3;
+    if (read->group != NULL) {
+        args[argc++] = cake__slice_str("group");
+        args[argc++] = read->group[0];
+        args[argc++] = read->group[1];
+    }
+    if (read->is_noack)
+        args[argc++] = cake__slice_str("noack");
+    args[argc++] = cake__slice_str("streams");
+    args[argc++] = stream->key;
+    args[argc++] = read->group != NULL ? read->keys[read->key_count + index] : cake__slice_str(id);
+    const cake_slice_t reply =
+        call->txn->direct->guard->call_owner(call->txn, stream->key, args, argc, call->reply.version);
+    const cake_slice_t header = cake__slice_str(call->reply.version == 2 ? "*1\r\n" : "%1\r\n");
+    if (!cake__slice_has_prefix(reply, header))
+        return false;
+    cake__put_bytes(call->reply.out, (const uint8_t *)reply.data + header.len, reply.len - header.len);
+    return true;
+}
+
 static bool serve_consumer(const stream_read_t *read, size_t index, cake__stream_t *stream)
 {
     const bool wants_history = !cake__arg_is(read->keys[read->key_count + index], ">");
@@ -720,6 +760,8 @@ static bool serve_consumer(const stream_read_t *read, size_t index, cake__stream
     const bool has_new = !read->leaves_entries && cake__stream_id_less(group.delivered_id, stream->top_id);
     if (read->is_resumed && !has_new)
         return false;
+    if (is_on_other_shard(stream))
+        return !read->leaves_entries && serve_from_owner(read, index, stream);
     cake__stream_consumer_t consumer = cake__stream_consumer_visit(stream, &group, read->group[1]);
     if (wants_history)
         deliver_history(read, stream, &consumer, start_id(read, index, stream));
@@ -734,6 +776,8 @@ static bool serve_reader(const stream_read_t *read, size_t index, const cake__st
     const cake__stream_id_t after = start_id(read, index, stream);
     if (!cake__stream_id_less(after, stream->top_id))
         return false;
+    if (is_on_other_shard(stream))
+        return serve_from_owner(read, index, stream);
     reply_key(stream);
     cake__stream_reply_entries(cake__stream_scan_ids(stream, CAKE__STREAM_ENTRIES, 0, cake__stream_range_after(after)),
                                read->most);
@@ -770,6 +814,18 @@ static cake__wait_t describe_xread_wait(const cake__resp_call_t *call)
     if (read.group == NULL)
         return (cake__wait_t){CAKE__KEY_STREAM, read.keys, read.key_count, .most = 0};
     return (cake__wait_t){CAKE__KEY_STREAM, read.keys, read.key_count, read.group[0], read.most};
+}
+
+/* The ends of a stream are its header and its last entry. */
+static void narrow_xread(const cake__resp_call_t *call, cake_slice_t key, cake__excerpt_t *excerpt)
+{
+    const cake_slice_t group = describe_xread_wait(call).group;
+    const cake__stream_name_t prefix = cake__stream_prefix(CAKE__STREAM_GROUPS, 0);
+    excerpt->has_string = false;
+    excerpt->ends = 1;
+    cake__put_varint(&excerpt->names, prefix.len + group.len);
+    cake__put_bytes(&excerpt->names, prefix.bytes, prefix.len);
+    cake__put_bytes(&excerpt->names, group.data, group.len);
 }
 
 /* A read of the history never blocks. */
@@ -1399,12 +1455,14 @@ const cake__command_t cake__stream_commands[] = {
     {"xread", run_xread, -4, CMD_READONLY | CMD_DATASET, GROUP_STREAM, {KEYS_AFTER("STREAMS", 1, KEY_RO | KEY_ACCESS)},
      "[COUNT count] [BLOCK milliseconds] STREAMS key... id...", "Reads the entries after an ID.",
      .categories = ACL_STREAM | ACL_BLOCKING, .refine_flags = refine_xread, .find_key = find_stream_key,
-     .describe_wait = describe_xread_wait},
+     .describe_wait = describe_xread_wait,
+     .narrow_excerpt = narrow_xread},
     {"xreadgroup", run_xread, -7, CMD_WRITE | CMD_ALLOW_OOM | CMD_DATASET, GROUP_STREAM,
      {KEYS_AFTER("STREAMS", 4, KEY_RO | KEY_ACCESS)},
      "GROUP group consumer [COUNT count] [BLOCK milliseconds] [NOACK] STREAMS key... id...",
      "Reads entries as a consumer of a group.", .categories = ACL_STREAM | ACL_BLOCKING, .refine_flags = refine_xread,
-     .find_key = find_stream_key, .describe_wait = describe_xread_wait},
+     .find_key = find_stream_key, .describe_wait = describe_xread_wait,
+     .narrow_excerpt = narrow_xread},
     {"xrevrange", run_xrange, -4, CMD_READONLY | CMD_DATASET, GROUP_STREAM, {KEY(1, KEY_RO | KEY_ACCESS)},
      "key last-id first-id [COUNT count]", "Works like XRANGE in reverse order.", .variant = DESCENDING},
     {"xsetid", run_xsetid, -3, CMD_WRITE | CMD_FAST | CMD_DATASET, GROUP_STREAM, {KEY(1, KEY_RW | KEY_UPDATE)},

@@ -20,6 +20,10 @@ void cake__envelope_encode(const cake__envelope_t *envelope, cake__buf_t *out)
                                 envelope->operand,   envelope->route, envelope->waited_ms, envelope->patience_ms,
                                 envelope->dbs};
     put_numbers(numbers, CAKE_COUNT_OF(numbers), out);
+    if ((envelope->flags & CAKE__IS_TIMED) != 0) {
+        cake__put_varint(out, envelope->begun_ms);
+        cake__put_varint(out, envelope->clock_ms);
+    }
     cake__put_string(out, envelope->sets);
     cake__put_string(out, envelope->data);
     cake__put_bytes(out, envelope->item.data, envelope->item.len);
@@ -30,7 +34,7 @@ bool cake__envelope_decode(cake_slice_t bytes, cake__envelope_t *out)
     cake__reader_t reader = cake__reader(bytes.data, bytes.len);
     const bool is_envelope = cake__get_varint(&reader) == CAKE__ITEM_ENVELOPE;
     out->verb = (cake__shard_verb_t)cake__get_at_most(&reader, CAKE__VERBS - 1);
-    out->flags = (unsigned)cake__get_at_most(&reader, UINT16_MAX);
+    out->flags = (unsigned)cake__get_at_most(&reader, 2 * CAKE__IS_TIMED - 1);
     out->db = (unsigned)cake__get_at_most(&reader, CAKE_REDIS_DBS_MAX - 1);
     out->peer = (uint16_t)cake__get_at_most(&reader, UINT16_MAX);
     out->id = cake__get_varint(&reader);
@@ -41,6 +45,8 @@ bool cake__envelope_decode(cake_slice_t bytes, cake__envelope_t *out)
     out->waited_ms = cake__get_at_most(&reader, UINT32_MAX);
     out->patience_ms = cake__get_at_most(&reader, UINT32_MAX);
     out->dbs = (uint32_t)cake__get_at_most(&reader, UINT16_MAX);
+    out->begun_ms = (out->flags & CAKE__IS_TIMED) != 0 ? cake__get_at_most(&reader, INT64_MAX) : 0;
+    out->clock_ms = (out->flags & CAKE__IS_TIMED) != 0 ? cake__get_at_most(&reader, INT64_MAX) : 0;
     out->sets = cake__get_string(&reader, SIZE_MAX);
     out->data = cake__get_string(&reader, SIZE_MAX);
     out->item = cake__slice(reader.at, cake__reader_left(&reader));
@@ -50,9 +56,13 @@ bool cake__envelope_decode(cake_slice_t bytes, cake__envelope_t *out)
 
 void cake__shard_verdict_encode(const cake__shard_verdict_t *verdict, cake__buf_t *out)
 {
-    const uint64_t numbers[] = {verdict->refusal, verdict->flag,  verdict->sharded_dbs, verdict->number,
-                                verdict->version, verdict->fence, verdict->operand};
+    const uint64_t numbers[] = {verdict->refusal,     verdict->flag | verdict->notes << 1,
+                                verdict->sharded_dbs, verdict->number,
+                                verdict->version,     verdict->fence,
+                                verdict->operand};
     put_numbers(numbers, CAKE_COUNT_OF(numbers), out);
+    if ((verdict->notes & CAKE__HAS_ROAMED) != 0)
+        cake__put_varint(out, verdict->script_id);
     cake__put_string(out, verdict->data);
     cake__put_bytes(out, verdict->result.data, verdict->result.len);
 }
@@ -60,13 +70,16 @@ void cake__shard_verdict_encode(const cake__shard_verdict_t *verdict, cake__buf_
 bool cake__shard_verdict_decode(cake_slice_t bytes, cake__shard_verdict_t *out)
 {
     cake__reader_t reader = cake__reader(bytes.data, bytes.len);
-    out->refusal = (cake__shard_refusal_t)cake__get_at_most(&reader, CAKE__REFUSED_FAILED);
-    out->flag = cake__get_at_most(&reader, 1) != 0;
+    out->refusal = (cake__shard_refusal_t)cake__get_at_most(&reader, CAKE__REFUSED_REMOTE);
+    const uint64_t bits = cake__get_at_most(&reader, 4 * CAKE__IS_RESERVED - 1);
+    out->flag = (bits & 1) != 0;
+    out->notes = (unsigned)(bits >> 1);
     out->sharded_dbs = (uint32_t)cake__get_at_most(&reader, UINT16_MAX);
     out->number = cake__get_varint(&reader);
     out->version = cake__get_varint(&reader);
     out->fence = cake__get_varint(&reader);
     out->operand = cake__get_varint(&reader);
+    out->script_id = (out->notes & CAKE__HAS_ROAMED) != 0 ? cake__get_varint(&reader) : 0;
     out->data = cake__get_string(&reader, SIZE_MAX);
     out->result = cake__slice(reader.at, cake__reader_left(&reader));
     return reader.err == 0;

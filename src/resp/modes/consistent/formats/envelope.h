@@ -6,6 +6,7 @@
 #ifndef CAKE_RESP_MODES_CONSISTENT_FORMATS_ENVELOPE_H
 #define CAKE_RESP_MODES_CONSISTENT_FORMATS_ENVELOPE_H
 
+#include "base/map.h"
 #include "resp/modes/consistent/formats/item.h"
 #include "types/encoding/slot.h"
 
@@ -13,6 +14,8 @@
 #define CAKE__LOCK_PATIENCE_MS 1000u
 /* A lock lasts a millisecond longer for each such amount of data, which has to travel before the decision. */
 #define CAKE__LOCKED_BYTES_PER_MS 4096u
+/* A route that has waited this long takes keys from younger transactions that are still at work. */
+#define CAKE__PREEMPTING_MS 100u
 
 /* Each comment names the members of the envelope that the verb uses, and after the arrow those of the verdict. */
 typedef enum cake__shard_verb {
@@ -24,8 +27,8 @@ typedef enum cake__shard_verb {
     CAKE__VERB_DECIDE,   /* id, fence, data (the other shards, as u16) */
 
     /* These verbs end a transaction or a move (participant.c). They use id. */
-    CAKE__VERB_COMMIT,
-    CAKE__VERB_ABORT,   /* -> held_locks */
+    CAKE__VERB_COMMIT,  /* route: Its reservations end. */
+    CAKE__VERB_ABORT,   /* route -> held_locks */
     CAKE__VERB_RESOLVE, /* fence -> data (the other shards), has_committed */
     CAKE__VERB_FORGET,
 
@@ -68,6 +71,12 @@ typedef enum cake__envelope_flag {
     CAKE__SHORT_REPLY = 1 << 5, /* The item is refused as full if its reply exceeds CAKE__SHORT_REPLY_MAX. */
     CAKE__BUNDLE = 1 << 6,      /* The transaction is refused as full if it needs a worker or a command is rejected. */
     CAKE__PULLS_AHEAD = 1 << 7, /* PULL continues after the previous piece, which the target has not staged yet. */
+
+    /* A leader without CAKE__FEATURE_CROSS_SHARD ignores the next three flags, and rejects an envelope with the last. */
+    CAKE__KNOWS_HOSTS = 1 << 8, /* The sender understands notes, and can run a unit that uses several shards. */
+    CAKE__HOSTS = 1 << 9,       /* The shard is the host of the unit, and `data` has a transcript (transcript.h). */
+    CAKE__RESERVES = 1 << 10,   /* The route reserves the keys of the unit for patience_ms. */
+    CAKE__IS_TIMED = 1 << 16,   /* The encoding includes begun_ms and clock_ms. */
 } cake__envelope_flag_t;
 
 #define CAKE__SHORT_REPLY_MAX (256u << 10)
@@ -113,6 +122,8 @@ typedef struct cake__envelope {
     uint64_t waited_ms;   /* The route has been waiting for this long. */
     uint64_t patience_ms; /* The shard asks the decider about a lock of this age. */
     uint32_t dbs;         /* `sets` has one cake__bucket_set_t for each database in this mask. */
+    uint64_t begun_ms;    /* The route has begun at this Unix time. */
+    uint64_t clock_ms;    /* The item runs as of this Unix time, unless it is 0. */
     cake_slice_t sets;
     cake_slice_t data;
     cake_slice_t item;
@@ -128,7 +139,15 @@ typedef enum cake__shard_refusal {
     CAKE__REFUSED_VETOED,  /* The result has the reply that aborts the transaction. */
     CAKE__REFUSED_FULL,    /* The shard has no room for the keys, or the item exceeds the limit of a flag. */
     CAKE__REFUSED_FAILED,  /* The leader is out of memory, or its group is split. */
+    CAKE__REFUSED_REMOTE,  /* The host needs the results of calls. `data` has its report (transcript.h). */
 } cake__shard_refusal_t;
+
+/* The notes of a verdict are encoded above its flag. */
+typedef enum cake__verdict_note {
+    CAKE__HAS_ROAMED = 1 << 0,  /* A command has left the slot of its declared keys. The encoding includes script_id. */
+    CAKE__HAS_CALLED = 1 << 1,  /* The result of the host depends on the results of its transcript. */
+    CAKE__IS_RESERVED = 1 << 2, /* The key is not locked, but a transaction with a host has reserved it. */
+} cake__verdict_note_t;
 
 typedef struct cake__shard_verdict {
     cake__shard_refusal_t refusal;
@@ -142,6 +161,7 @@ typedef struct cake__shard_verdict {
         bool checks_offsets;     /* The target stages a piece only directly after the previous one. */
         bool is_stored;
     };
+    unsigned notes;
     uint32_t sharded_dbs; /* The shard treats these databases as sharded. */
     uint64_t number;      /* The envelope has seen the effects up to this number. */
     uint64_t version;     /* The dataset has this version afterward. */
@@ -153,9 +173,21 @@ typedef struct cake__shard_verdict {
         uint64_t key_hash;   /* A key with this hash is locked. */
         uint64_t offset;     /* The piece starts at this offset of the stream. Version 0.4.0 always reports 0. */
     };
+    uint64_t script_id; /* This script has roamed, unless the ID is 0. */
     cake_slice_t data;
     cake_slice_t result;
 } cake__shard_verdict_t;
+
+static inline uint64_t cake__key_hash(unsigned db, cake_slice_t key)
+{
+    return cake__hash_bytes(key.data, key.len) + db;
+}
+
+/* The name is the text or the digest of a script, or the name of a function. An ID is even, and never 0. */
+static inline uint64_t cake__script_id(cake_slice_t name)
+{
+    return (cake__hash_bytes(name.data, name.len) | 2) & ~UINT64_C(1);
+}
 
 /* Returns the set of a database, or NULL. */
 const cake__bucket_set_t *cake__envelope_set(const cake__envelope_t *envelope, unsigned db);

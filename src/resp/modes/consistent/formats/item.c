@@ -8,11 +8,6 @@ static unsigned get_below(cake__reader_t *reader, unsigned limit)
     return (unsigned)cake__get_at_most(reader, limit - 1);
 }
 
-static cake_slice_t get_rest(const cake__reader_t *reader)
-{
-    return cake__slice(reader->at, cake__reader_left(reader));
-}
-
 void cake__item_encode(const cake__item_t *item, cake__buf_t *out)
 {
     cake__put_varint(out, item->type);
@@ -36,7 +31,7 @@ void cake__item_encode(const cake__item_t *item, cake__buf_t *out)
 bool cake__item_decode(cake_slice_t bytes, cake__item_t *out)
 {
     cake__reader_t reader = cake__reader(bytes.data, bytes.len);
-    out->type = (cake__item_type_t)get_below(&reader, CAKE__ITEM_USAGE + 1);
+    out->type = (cake__item_type_t)get_below(&reader, CAKE__ITEM_CALLS + 1);
     out->attempt = (cake__item_attempt_t)get_below(&reader, CAKE__ATTEMPT_FINAL + 1);
     out->db = get_below(&reader, CAKE_REDIS_DBS_MAX);
     out->protocol = get_below(&reader, 4);
@@ -53,7 +48,7 @@ bool cake__item_decode(cake_slice_t bytes, cake__item_t *out)
     out->watches = cake__get_string(&reader, SIZE_MAX);
     out->settings = cake__get_string(&reader, SIZE_MAX);
     out->resume = cake__get_string(&reader, SIZE_MAX);
-    out->body = get_rest(&reader);
+    out->body = cake__get_rest(&reader);
     return reader.err == 0 && out->type != CAKE__ITEM_ENVELOPE;
 }
 
@@ -79,7 +74,7 @@ bool cake__item_result_decode(cake_slice_t bytes, cake__item_result_t *out)
     out->resume = cake__get_string(&reader, SIZE_MAX);
     out->gaps = cake__get_string(&reader, SIZE_MAX);
     out->traces = cake__get_string(&reader, SIZE_MAX);
-    out->replies = get_rest(&reader);
+    out->replies = cake__get_rest(&reader);
     while (reader.err == 0 && cake__reader_left(&reader) > 0)
         (void)cake__get_string(&reader, SIZE_MAX);
     return reader.err == 0;

@@ -20,6 +20,7 @@ typedef enum cake__item_type {
     CAKE__ITEM_FENCE,         /* fence.c describes the body and the reply. Version 0.3.0 returns an empty result. */
     CAKE__ITEM_ENVELOPE,      /* The rest of the item has the format of envelope.h. */
     CAKE__ITEM_USAGE,         /* usage_report.c describes the body. The item requires CAKE__FEATURE_PIPELINES. */
+    CAKE__ITEM_CALLS,         /* transcript.h describes the body. The item requires CAKE__FEATURE_CROSS_SHARD. */
 } cake__item_type_t;
 
 typedef enum cake__item_attempt {
@@ -137,6 +138,11 @@ static inline uint64_t cake__get_at_most(cake__reader_t *reader, uint64_t limit)
     if (number > limit)
         reader->err = CAKE_EPARSE;
     return reader->err == 0 ? number : 0;
+}
+
+static inline cake_slice_t cake__get_rest(const cake__reader_t *reader)
+{
+    return cake__slice(reader->at, cake__reader_left(reader));
 }
 
 void cake__item_encode(const cake__item_t *item, cake__buf_t *out);

@@ -17,7 +17,7 @@ static void count_lookups(const cake__resp_call_t *call)
             cake__usage_report_note(runner, call->argv[at], is_hit ? object : NULL);
         else
             cake__stat_add(is_hit ? &statistics->keyspace_hits : &statistics->keyspace_misses, 1);
-        if (is_hit && at == 1 && call->command->group == GROUP_STRING)
+        if (is_hit && at == 1 && call->command->group == GROUP_STRING && !runner->shard_state.host.is_active)
             cake__reply_values_note(runner, call, object);
     }
 }
@@ -52,6 +52,8 @@ static bool admit_to_dataset(cake__resp_call_t *call)
     direct->db = cake__session_of(call)->state.db;
     if (direct->guard != NULL && !cake__guard_admit_command(call))
         return false;
+    if (call->substitute != NULL)
+        return true;
     if (cake__only_reads(call->command))
         count_lookups(call);
     else

@@ -14,10 +14,11 @@
 #define TRANSFER_BYTES_MAX    (128u << 20)
 #define TRANSFER_ELEMENTS_MAX CAKE__RESP_ARGS_MAX
 
-#define CLOSED_MS      50u
-#define STARVING_MS    20u /* A route that has waited this long reserves its key. */
-#define RESERVED_MS    50u
-#define BACKLOG_PIECES 64u /* Commands on moving buckets wait while the target is this many pieces behind. */
+#define CLOSED_MS       50u
+#define STARVING_MS     20u /* A route that has waited this long reserves its key. */
+#define RESERVED_MS     50u
+#define RESERVED_MAX_MS 4000u
+#define BACKLOG_PIECES  64u /* Commands on moving buckets wait while the target is this many pieces behind. */
 
 static cake__runner_t *runner_of(const cake__direct_t *direct)
 {
@@ -94,7 +95,7 @@ static bool is_as_known(const cake__runner_t *runner, cake_slice_t key)
 }
 
 /* A command looks up its key several times, and a script often uses one key repeatedly. */
-static void record_lock(cake__runner_t *runner, cake_slice_t key)
+static void record_key(cake__runner_t *runner, cake_slice_t key)
 {
     cake__invocation_t *invocation = &runner->shard_state.invocation;
     cake__buf_t *keys = &invocation->keys;
@@ -109,40 +110,64 @@ static void record_lock(cake__runner_t *runner, cake_slice_t key)
     cake__txn_fail(&runner->context.txn, keys->err);
 }
 
-/* Returns whether a route that has waited longer has reserved the key. Otherwise, a taken key may be reserved. */
+/* Returns whether another route has reserved the key. A route that has waited long reserves a key that is taken. */
 static bool yields_key(cake__runner_t *runner, cake_slice_t key, bool is_taken)
 {
-    cake__shard_state_t *shard_state = &runner->shard_state;
-    const cake__envelope_t *envelope = &shard_state->invocation.envelope;
-    const uint64_t now_ns = runner->context.phase.now_ns;
+    cake__reservations_t *reservations = &runner->shard_state.reservations;
+    cake__invocation_t *invocation = &runner->shard_state.invocation;
+    const cake__envelope_t *envelope = &invocation->envelope;
     const bool reserves = is_taken && envelope->waited_ms >= STARVING_MS;
-    if (!reserves && (now_ns >= shard_state->reserved_until_ns || envelope->verb != CAKE__VERB_PREPARE))
+    if (!reserves && reservations->by_key.count == 0)
         return false;
-    const uint64_t hash = cake__hash_bytes(key.data, key.len);
-    const uint64_t since_ns = now_ns - cake__min_u64(now_ns, envelope->waited_ms * CAKE_NS_PER_MS);
-    cake__reservation_t *held = &shard_state->reservations[hash % CAKE__RESERVATIONS];
-    if (now_ns < held->expires_ns && held->route != envelope->route && held->waiting_since_ns < since_ns)
-        return held->key_hash == hash;
-    if (reserves) {
-        shard_state->reserved_until_ns = now_ns + RESERVED_MS * CAKE_NS_PER_MS;
-        *held = (cake__reservation_t){hash, envelope->route, since_ns, shard_state->reserved_until_ns};
-    }
-    return false;
+    const uint64_t hash = cake__key_hash(runner->direct.db, key);
+    const cake__reservation_t *held = cake__reservations_find(reservations, &invocation->claimant, hash);
+    if (held == NULL && reserves)
+        cake__reservations_add(reservations, &invocation->claimant, hash, false,
+                               runner->context.phase.now_ns + RESERVED_MS * CAKE_NS_PER_MS);
+    const bool claims_keys = envelope->verb == CAKE__VERB_PREPARE || (envelope->flags & CAKE__RESERVES) != 0;
+    if (held == NULL || !(claims_keys || (held->is_exclusive && invocation->may_write)))
+        return false;
+    invocation->verdict.notes |= held->is_exclusive ? CAKE__IS_RESERVED : 0;
+    return true;
 }
 
-static void end_reservations(cake__shard_state_t *shard_state)
+/* A host that writes reserves its keys on its own, because the node learns of the writes only from the report. */
+static void update_reservations(cake__runner_t *runner)
 {
-    for (size_t i = 0; shard_state->invocation.envelope.waited_ms >= STARVING_MS && i < CAKE__RESERVATIONS; i++) {
-        if (shard_state->reservations[i].route == shard_state->invocation.envelope.route)
-            shard_state->reservations[i].expires_ns = 0;
+    cake__shard_state_t *shard_state = &runner->shard_state;
+    const cake__invocation_t *invocation = &shard_state->invocation;
+    const bool is_asked = (invocation->envelope.flags & CAKE__RESERVES) != 0;
+    const bool is_accepted = runner->context.txn.err == 0;
+    const uint64_t ms = cake__min_u64(invocation->envelope.patience_ms, RESERVED_MAX_MS);
+    if (is_accepted && !(is_asked && invocation->has_calls)) {
+        cake__reservations_end(&shard_state->reservations, invocation->claimant.ticket);
+    } else if (is_accepted || (invocation->verdict.refusal == CAKE__REFUSED_REMOTE &&
+                               (is_asked || shard_state->host.report.has_writes))) {
+        const uint64_t expires_ns = cake__deadline_ns(runner->context.store->env, ms);
+        for (cake__reader_t keys = cake__reader(invocation->keys.data, invocation->keys.len);
+             cake__reader_left(&keys) > 0 && keys.err == 0;) {
+            const unsigned db = cake__get_u8(&keys);
+            cake__reservations_add(&shard_state->reservations, &invocation->claimant,
+                                   cake__key_hash(db, cake__get_string(&keys, SIZE_MAX)), true, expires_ns);
+        }
     }
 }
 
-static bool fail_crossing(cake__runner_t *runner)
+/* Notes that a command has left the slot of its declared keys. Returns false if the unit fails for that reason. */
+static bool allow_roaming(cake__runner_t *runner)
 {
-    runner->shard_state.invocation.has_crossed = true;
-    cake__txn_fail(&runner->context.txn, CAKE_EINVAL);
-    return false;
+    cake__invocation_t *invocation = &runner->shard_state.invocation;
+    if (!invocation->may_cross) {
+        invocation->has_crossed = true;
+        cake__txn_fail(&runner->context.txn, CAKE_EINVAL);
+        return false;
+    }
+    invocation->verdict.notes |= CAKE__HAS_ROAMED;
+    if (invocation->script.data != NULL)
+        invocation->verdict.script_id = cake__script_id(invocation->script);
+    invocation->script.data = NULL;
+    invocation->slot = CAKE__MANY_SLOTS;
+    return true;
 }
 
 static bool check_key(cake__runner_t *runner, cake_slice_t key)
@@ -155,21 +180,27 @@ static bool check_key(cake__runner_t *runner, cake_slice_t key)
         return false;
     if (invocation->slot != CAKE__MANY_SLOTS &&
         (is_sharded(shard_state, db) ? invocation->slot != slot || invocation->slot_db != db
-                                     : invocation->slot != CAKE__NO_SLOT))
-        return fail_crossing(runner);
+                                     : invocation->slot != CAKE__NO_SLOT) &&
+        !allow_roaming(runner))
+        return false;
     if (!cake__shard_state_owns(shard_state, db, bucket))
-        return cake__refuse(runner, CAKE__REFUSED_MOVED);
+        return shard_state->host.is_active ? cake__copies_provide(runner, key)
+                                           : cake__refuse(runner, CAKE__REFUSED_MOVED);
     CAKE_ASSERT(shard_state->number == CAKE__HOME || cake__bucket_epoch(&shard_state->maps, db, bucket) > 0);
     CAKE_ASSERT(!shard_state->stored.is_retired); /* A shard retires without buckets, and gains none afterward. */
     const bool is_taken = is_locked(shard_state, db, key, bucket);
     if (yields_key(runner, key, is_taken) || is_taken || is_throttled(runner, db, bucket)) {
-        invocation->verdict.key_hash = cake__hash_bytes(key.data, key.len) + db;
+        invocation->verdict.key_hash = cake__key_hash(db, key);
         return cake__refuse(runner, CAKE__REFUSED_LOCKED);
     }
-    if (invocation->envelope.verb == CAKE__VERB_VALIDATE && has_changed(runner, key, invocation->envelope.version))
+    if (invocation->envelope.verb == CAKE__VERB_VALIDATE
+            ? has_changed(runner, key, invocation->envelope.version)
+            : invocation->has_shared_time && cake__has_expired_later(runner, key))
         return cake__refuse(runner, CAKE__REFUSED_CHANGED);
-    if (invocation->envelope.verb == CAKE__VERB_PREPARE)
-        record_lock(runner, key);
+    if (invocation->envelope.verb == CAKE__VERB_PREPARE ||
+        (invocation->envelope.flags & (CAKE__HOSTS | CAKE__RESERVES)) != 0)
+        record_key(runner, key);
+    shard_state->host.has_local_use = true;
     invocation->is_unchanged = invocation->is_unchanged && is_as_known(runner, key);
     return runner->context.txn.err == 0;
 }
@@ -230,7 +261,8 @@ static size_t count_keys(cake__txn_t *txn)
     return count;
 }
 
-const cake__guard_t cake__shard_guard = {admits_key, lists_key, may_drop_key, count_keys};
+const cake__guard_t cake__shard_guard = {
+    admits_key, lists_key, may_drop_key, count_keys, cake__copies_contain, cake__host_call_owner};
 
 /* A transaction may have been acknowledged before its shards have applied it. A listing therefore waits for the
  * transactions that were prepared when it first arrived. */
@@ -255,7 +287,7 @@ bool cake__guard_admit_listing(cake__runner_t *runner, unsigned db)
         return false;
     if (is_sharded(shard_state, db) && !names_buckets)
         return cake__refuse(runner, CAKE__REFUSED_MOVED);
-    if (envelope->verb == CAKE__VERB_PREPARE && !lock_shard(runner))
+    if ((envelope->verb == CAKE__VERB_PREPARE || shard_state->host.is_active) && !lock_shard(runner))
         return false;
     if (envelope->verb == CAKE__VERB_VALIDATE && envelope->version != runner->direct.dataset->version)
         return cake__refuse(runner, CAKE__REFUSED_CHANGED);
@@ -322,41 +354,90 @@ static bool admit_transfer(cake__resp_call_t *call)
     return false;
 }
 
+/* Within a script or transaction, a command on a whole sharded database needs a host. */
+static bool admit_database_command(cake__resp_call_t *call, cake__nesting_t nesting)
+{
+    cake__runner_t *runner = cake__runner_of(call);
+    const cake__shard_state_t *shard_state = &runner->shard_state;
+    const cake__command_t *command = call->command;
+    const unsigned db = runner->direct.db;
+    if (nesting != CAKE__AT_TOP_LEVEL && !shard_state->invocation.has_calls &&
+        involves_sharded_db(call, shard_state, db)) {
+        (void)allow_roaming(runner);
+        if (!shard_state->host.is_active)
+            return cake__refuse(runner, CAKE__REFUSED_MOVED);
+        if (!cake__host_admit_database(runner, call))
+            return true;
+    }
+    return command->spread == SPREAD_FLUSH || command->spread == SPREAD_SWAP ? admit_flush(runner, command, db)
+                                                                             : cake__guard_admit_listing(runner, db);
+}
+
+/* A script locks its declared keys even if it does not use them, except for the keys that a host lacks. */
+static bool begin_command(cake__resp_call_t *call)
+{
+    cake__runner_t *runner = cake__runner_of(call);
+    cake__shard_state_t *shard_state = &runner->shard_state;
+    cake__invocation_t *invocation = &shard_state->invocation;
+    const unsigned db = runner->direct.db;
+    invocation->slot = CAKE__MANY_SLOTS;
+    invocation->script.data = NULL;
+    invocation->checked_key.len = 0;
+    if (!cake__has_undeclared_keys(call->command))
+        return true;
+    invocation->slot =
+        is_sharded(shard_state, db) ? cake__command_slot(call->command, call->argv, call->argc) : CAKE__NO_SLOT;
+    invocation->slot_db = db;
+    if (invocation->slot == CAKE__MANY_SLOTS)
+        (void)allow_roaming(runner);
+    else if (cake__runs_scripts(call->command))
+        invocation->script = call->argv[1];
+    for (size_t at = 0; !shard_state->host.is_active && (at = cake__next_key(call, at)) != 0;) {
+        if (!admits_key(call->txn, call->argv[at]))
+            return false;
+    }
+    return true;
+}
+
+/* The guard never sees the keys of a command that runs on their owner. */
+static void note_remote_command(const cake__resp_call_t *call)
+{
+    cake__runner_t *runner = cake__runner_of(call);
+    const cake__invocation_t *invocation = &runner->shard_state.invocation;
+    if (invocation->slot != CAKE__MANY_SLOTS &&
+        (invocation->slot_db != runner->direct.db ||
+         invocation->slot != cake__command_slot(call->command, call->argv, call->argc)))
+        (void)allow_roaming(runner);
+}
+
 bool cake__guard_admit_command(cake__resp_call_t *call)
 {
     cake__runner_t *runner = cake__runner_of(call);
     cake__invocation_t *invocation = &runner->shard_state.invocation;
     const cake__command_t *command = call->command;
-    const unsigned db = runner->direct.db;
     const cake__nesting_t nesting = call->reply.out != &runner->session.out ? CAKE__IN_SCRIPT
                                     : runner->session.state.is_in_multi     ? CAKE__IN_TRANSACTION
                                                                             : CAKE__AT_TOP_LEVEL;
-    const char *rejection = involves_sharded_db(call, &runner->shard_state, db)
+    const char *rejection = (!invocation->may_cross || command->spread == SPREAD_SWAP) &&
+                                    involves_sharded_db(call, &runner->shard_state, runner->direct.db)
                                 ? cake__sharding_rejection(command, call->argv, call->argc, nesting)
                                 : NULL;
     if (rejection != NULL && nesting == CAKE__IN_SCRIPT)
-        (void)fail_crossing(runner);
+        (void)allow_roaming(runner);
     if (rejection != NULL)
         return cake__reject(call, rejection);
     if (runner->context.event_alias != NULL && invocation->envelope.verb == CAKE__VERB_PREPARE && !admit_transfer(call))
         return false;
-    if (command->spread == SPREAD_FLUSH || command->spread == SPREAD_SWAP)
-        return admit_flush(runner, command, db);
-    if (command->spread > SPREAD_FLUSH)
-        return cake__guard_admit_listing(runner, db);
-    if (nesting == CAKE__IN_SCRIPT)
-        return true;
+    invocation->may_write = !cake__has_no_effects(command);
+    if (nesting != CAKE__IN_SCRIPT && !begin_command(call))
+        return false;
+    if (command->spread >= SPREAD_FLUSH)
+        return admit_database_command(call, nesting);
     invocation->unadmitted -= nesting == CAKE__IN_TRANSACTION;
-    const bool has_undeclared_keys = cake__runs_scripts(command) || (command->flags & CMD_ANY_KEY) != 0;
-    invocation->slot = !has_undeclared_keys                   ? CAKE__MANY_SLOTS
-                       : is_sharded(&runner->shard_state, db) ? cake__command_slot(command, call->argv, call->argc)
-                                                              : CAKE__NO_SLOT;
-    invocation->slot_db = db;
-    invocation->checked_key.len = 0;
-    for (size_t at = 0; has_undeclared_keys && (at = cake__next_key(call, at)) != 0;) {
-        if (!admits_key(call->txn, call->argv[at]))
-            return false;
-    }
+    if (runner->shard_state.host.is_active)
+        cake__host_admit(runner, call);
+    if (call->substitute != NULL)
+        note_remote_command(call);
     return true;
 }
 
@@ -399,7 +480,12 @@ void cake__guard_begin_unit(cake__runner_t *runner)
     cake__runner_allow_clones(runner);
     if (runner->direct.guard == NULL)
         return;
-    invocation->is_open = true;
+    invocation->is_open = invocation->may_write = true;
+    invocation->script.data = NULL;
+    if (invocation->has_calls || (invocation->envelope.flags & CAKE__HOSTS) != 0)
+        runner->direct.random_state = cake__mix64(invocation->envelope.route + runner->shard_state.number) | 1;
+    if ((invocation->envelope.flags & CAKE__HOSTS) != 0)
+        cake__host_begin_unit(runner);
     invocation->has_crossed = runner->direct.has_shared_cursors = false;
     invocation->is_unchanged = invocation->envelope.verb == CAKE__VERB_RUN && invocation->envelope.known_version != 0 &&
                                invocation->envelope.known_version <= runner->direct.dataset->version;
@@ -414,6 +500,8 @@ bool cake__guard_is_veto(const cake__runner_t *runner, cake_slice_t reply)
 {
     const unsigned flags = runner->shard_state.invocation.envelope.flags;
     const uint8_t *bytes = reply.data;
+    if ((flags & CAKE__HOSTS) != 0) /* A script keeps its writes even if it ends with an error. */
+        return false;
     if (cake__reply_is_error(reply) || cake__reply_is_null(reply))
         return true;
     if ((flags & CAKE__ERROR_VETOES) != 0 && reply.len > 4 && bytes[0] == '*' && bytes[3] == '\n' && bytes[4] == '-')
@@ -435,15 +523,20 @@ int cake__guard_end_unit(cake__runner_t *runner, bool is_vetoed)
 {
     cake__invocation_t *invocation = &runner->shard_state.invocation;
     const cake__shard_verb_t verb = invocation->envelope.verb;
+    if (runner->shard_state.host.is_active)
+        cake__host_end_unit(runner);
     invocation->is_open = runner->direct.has_shared_cursors = false;
+    runner->direct.random_state = 0;
     runner->context.event_alias = NULL;
     if (runner->context.txn.err == 0 && exceeds_limits(runner))
         (void)cake__refuse(runner, CAKE__REFUSED_FULL);
     /* A read that has effects has deleted an expired key. */
     invocation->verdict.is_unchanged = invocation->is_unchanged && runner->context.txn.err == 0 &&
                                        runner->direct.effects.bytes.len == runner->direct.command_start;
-    if (runner->context.txn.err == 0)
-        end_reservations(&runner->shard_state);
+    if (invocation->claimant.ticket != 0)
+        update_reservations(runner);
+    if (invocation->has_calls && verb != CAKE__VERB_PREPARE && cake__runner_has_written(runner))
+        cake__runner_undo_unit(runner); /* A probe keeps only its deletions of expired keys, and only without writes. */
     invocation->has_voted = verb == CAKE__VERB_VALIDATE && runner->context.txn.err == 0;
     if ((verb != CAKE__VERB_PREPARE && verb != CAKE__VERB_DECIDE) || runner->context.txn.err != 0) {
         const int err = cake__runner_end_unit(runner);

@@ -153,6 +153,7 @@ bool cake__serve_finish(cake__runner_t *runner)
     const uint64_t version = runner->direct.dataset->version;
     cake__record_name_t name;
     shard_state->invocation.verdict.held_locks = prepared != NULL;
+    cake__reservations_end(&shard_state->reservations, envelope->route);
     if (prepared == NULL)
         return true;
     const bool moves = envelope->verb == CAKE__VERB_COMMIT && prepared->kind == CAKE__LOCKS_BUCKETS;

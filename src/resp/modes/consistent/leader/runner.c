@@ -123,6 +123,7 @@ static void on_expired(cake__direct_t *direct, cake_slice_t key, bool are_fields
     cake__runner_t *runner = CAKE_CONTAINER_OF(direct, cake__runner_t, direct);
     runner->status.expired_keys += !are_fields;
     runner->author = 0;
+    cake__expiries_note(runner, key);
     cake__runner_notify(runner, are_fields ? 'h' : 'x', are_fields ? "hexpired" : "expired", key);
     if (are_fields && cake__dataset_find(direct->dataset, direct->db, key) == NULL)
         cake__runner_notify(runner, 'g', "del", key);
@@ -131,18 +132,24 @@ static void on_expired(cake__direct_t *direct, cake_slice_t key, bool are_fields
 /* ---- Commands ---------------------------------------------------------------------------------------------------- */
 
 /* A version outside the current history belongs to commands that a rescue or a deletion of the group has lost. */
+bool cake__runner_is_watch_broken(cake__runner_t *runner, const cake__key_read_t *watch)
+{
+    const cake__shard_state_t *shard_state = &runner->shard_state;
+    runner->direct.db = watch->db;
+    if (shard_state->host.is_active && !cake__shard_state_owns(shard_state, watch->db, cake__bucket_of(watch->key)))
+        return cake__host_check_watch(runner, watch);
+    const bool exists = cake__direct_peek(&runner->context.txn, watch->key) != NULL;
+    return exists != watch->exists || watch->version < runner->first_version ||
+           watch->version > runner->direct.dataset->version ||
+           (!exists && watch->version < shard_state->stored.arrival_version) ||
+           cake__dataset_has_changed(runner->direct.dataset, watch->db, watch->key, watch->version, watch->exists);
+}
+
 static void check_watches(cake__runner_t *runner, cake_slice_t watches)
 {
     cake__reader_t reader = cake__reader(watches.data, watches.len);
-    for (cake__key_read_t watch; cake__key_read_decode(&reader, &watch);) {
-        runner->direct.db = watch.db;
-        const bool exists = cake__direct_peek(&runner->context.txn, watch.key) != NULL;
-        runner->session.is_watch_broken |=
-            exists != watch.exists || watch.version < runner->first_version ||
-            watch.version > runner->direct.dataset->version ||
-            (!exists && watch.version < runner->shard_state.stored.arrival_version) ||
-            cake__dataset_has_changed(runner->direct.dataset, watch.db, watch.key, watch.version, watch.exists);
-    }
+    for (cake__key_read_t watch; cake__key_read_decode(&reader, &watch);)
+        runner->session.is_watch_broken |= cake__runner_is_watch_broken(runner, &watch);
     runner->direct.db = runner->session.state.db;
 }
 
@@ -177,7 +184,7 @@ static void run_command(cake__runner_t *runner, cake__resp_call_t *call)
     if (call->command == NULL || cake__has_flag(call, CMD_ON_LOOP) || call->command->role == ROLE_EXEC)
         cake__reply_error(&call->reply, "ERR the leader of the consistent databases does not know this command");
     else if (cake__command_admit(call))
-        call->command->run(call);
+        cake__call_run(call);
     if (cake__runner_has_written(runner) && cake__has_no_effects(call->command))
         cake__txn_refuse(call->txn, "a read-only command has tried to write");
 }
@@ -239,7 +246,9 @@ static bool attempt_commands(cake__runner_t *runner, const cake__item_t *item, c
     cake__guard_begin_unit(runner);
     runner->command_count++;
     runner->author = item->author;
-    if (args == NULL)
+    if (item->type == CAKE__ITEM_CALLS)
+        cake__remote_calls_run(runner, item->body);
+    else if (args == NULL)
         run_transaction(runner, item, &call);
     else
         run_command(runner, &call);
@@ -618,9 +627,9 @@ static bool run_item(cake__runner_t *runner, const cake__execution_t *execution,
                                     &session->caller.resume, &session->gaps,  &runner->values};
     const locale_t locale = uselocale(runner->context.c_locale);
     const size_t effects_len = execution->effects->len, result_start = execution->result->len;
-    const bool is_of_client = item->type == CAKE__ITEM_COMMANDS || item->type == CAKE__ITEM_TRANSACTION;
+    const bool is_of_client = item->type <= CAKE__ITEM_TRANSACTION || item->type == CAKE__ITEM_CALLS;
     bool has_run = true;
-    runner->written_len = SIZE_MAX;
+    runner->written_len = item->type == CAKE__ITEM_CALLS ? 0 : SIZE_MAX;
     runner->kept_values_len = 0;
     session->state.db = item->db;
     atomic_store_explicit(&runner->context.held_dbs, *runner->node_held_dbs & ~(1u << item->db), memory_order_relaxed);
@@ -691,6 +700,7 @@ cake__execution_outcome_t cake__runner_execute(cake__runner_t *runner, const cak
         (execution->is_on_worker || (runner->work < runner->loop_budget && item.body.len < LOOP_BYTES)) &&
         run_item(runner, execution, &item);
     cake__dataset_pin(runner->direct.dataset, cake__slice(NULL, 0));
+    cake__shared_time_leave(runner);
     CAKE_ASSERT(!runner->shard_state.invocation.is_open);
     runner->shard_state.version = runner->direct.dataset->version;
     runner->shard_state.is_valid &= !runner->direct.dataset->is_broken;

@@ -155,6 +155,8 @@ void cake__runner_note_commit(cake__runner_t *runner);
 int cake__runner_end_unit(cake__runner_t *runner);
 /* Fails the current unit of a client if it has added more data than the disks have room for. */
 void cake__runner_check_room(cake__runner_t *runner);
+/* Checks a key of WATCH within the current unit, and selects its database in runner->direct. */
+bool cake__runner_is_watch_broken(cake__runner_t *runner, const cake__key_read_t *watch);
 /* Publishes a keyspace event for a key in the database of runner->direct. */
 void cake__runner_notify(cake__runner_t *runner, char class, const char *event, cake_slice_t key);
 

@@ -39,16 +39,24 @@ static void begin_script(cake__resp_call_t *call, cake__script_kind_t kind, cake
     atomic_store(&runner->script.activity, kind == CAKE__SCRIPT_FUNCTION ? CAKE__RUNS_FUNCTION : CAKE__RUNS_SCRIPT);
 }
 
+/* A guessed reply can make a script loop forever. */
 static bool is_script_killed(const cake__resp_call_t *call)
 {
-    return atomic_load(&cake__runner_of(call)->script.activity) == CAKE__RUNS_KILLED;
+    cake__runner_t *runner = cake__runner_of(call);
+    const cake__host_run_t *host = &runner->shard_state.host;
+    return atomic_load(&runner->script.activity) == CAKE__RUNS_KILLED ||
+           (host->is_active && host->diverged_count != 0 &&
+            cake__now_ns(runner->context.store->env) >= host->cutoff_ns);
 }
 
 static bool end_script(cake__resp_call_t *call, const cake__script_start_t *start, bool has_timed_out)
 {
     cake__runner_t *runner = cake__runner_of(call);
     (void)cake__session_ops.end(call, start, has_timed_out);
-    return runner->is_on_worker && atomic_exchange(&runner->script.activity, CAKE__RUNS_NOTHING) == CAKE__RUNS_KILLED;
+    const bool is_killed =
+        runner->is_on_worker && atomic_exchange(&runner->script.activity, CAKE__RUNS_NOTHING) == CAKE__RUNS_KILLED;
+    runner->shard_state.host.is_killed |= is_killed;
+    return is_killed;
 }
 
 cake__script_ops_t cake__killable_script_ops(void)

@@ -24,6 +24,35 @@ static bool (*const servers[CAKE__VERBS])(cake__runner_t *runner) = {
     [CAKE__VERB_LIST_TRANSACTIONS] = cake__serve_list_transactions,
 };
 
+/* Leaves only the other shards in the data of the envelope. */
+static bool take_transcript(cake__shard_state_t *shard_state)
+{
+    cake_slice_t *data = &shard_state->invocation.envelope.data;
+    cake__reader_t reader = cake__reader(data->data, data->len);
+    const size_t len = data->len == 0 ? 0 : cake__get_u32(&reader);
+    shard_state->host.transcript = cake__slice(cake__get_bytes(&reader, len), len);
+    *data = cake__get_rest(&reader);
+    return reader.err == 0;
+}
+
+/* The Cluster port keeps the errors of Redis Cluster. */
+static bool open_item(cake__runner_t *runner, cake__item_t *item)
+{
+    cake__invocation_t *invocation = &runner->shard_state.invocation;
+    const cake__envelope_t *envelope = &invocation->envelope;
+    if (!cake__item_decode(envelope->item, item))
+        return false;
+    invocation->unadmitted = item->count;
+    invocation->has_calls = item->type == CAKE__ITEM_CALLS;
+    invocation->may_cross =
+        !item->has_one_db && (!invocation->is_wrapped || (envelope->flags & CAKE__KNOWS_HOSTS) != 0);
+    if ((envelope->flags & CAKE__HOSTS) != 0 &&
+        (item->type > CAKE__ITEM_TRANSACTION || !invocation->may_cross || !take_transcript(&runner->shard_state)))
+        return false;
+    cake__shared_time_adopt(runner);
+    return true;
+}
+
 bool cake__invocation_begin(cake__runner_t *runner, cake_slice_t bytes, cake__item_t *item)
 {
     cake__shard_state_t *shard_state = &runner->shard_state;
@@ -40,14 +69,11 @@ bool cake__invocation_begin(cake__runner_t *runner, cake_slice_t bytes, cake__it
         runner->context.event_origin = (shard_state->sharded_dbs & 1) != 0 ? runner->context.store->node->id : 0;
     }
     runner->direct.guard = needs_guard ? &cake__shard_guard : NULL;
-    if (!invocation->is_wrapped)
-        return cake__item_decode(bytes, item);
+    if (!needs_guard)
+        return cake__item_decode(bytes, item) && item->type != CAKE__ITEM_CALLS;
     *item = (cake__item_t){CAKE__ITEM_ENVELOPE};
-    const bool is_valid =
-        cake__envelope_decode(bytes, &invocation->envelope) &&
-        (servers[invocation->envelope.verb] != NULL || cake__item_decode(invocation->envelope.item, item));
-    invocation->unadmitted = item->count;
-    return is_valid;
+    return (!invocation->is_wrapped || cake__envelope_decode(bytes, &invocation->envelope)) &&
+           (servers[invocation->envelope.verb] != NULL || open_item(runner, item));
 }
 
 /* These verbs would publish or change a plan, a catalog or an ownership that may be outdated. */
@@ -87,6 +113,8 @@ void cake__invocation_end(cake__runner_t *runner, uint64_t number, cake__buf_t *
         cake__bucket_maps_encode(&shard_state->maps, &invocation->data);
     if (invocation->data.err != 0 && verdict->refusal == CAKE__ACCEPTED)
         verdict->refusal = CAKE__REFUSED_FAILED;
+    if ((invocation->envelope.flags & CAKE__KNOWS_HOSTS) == 0)
+        verdict->notes = 0;
     verdict->sharded_dbs = shard_state->sharded_dbs;
     verdict->number = number;
     if (verdict->version == 0)

@@ -229,6 +229,8 @@ static void clear_shard_state(cake__shard_state_t *shard_state)
     cake__outflow_end(shard_state);
     cake__size_scan_reset(shard_state);
     cake__buf_free(&shard_state->reports);
+    cake__reservations_clear(&shard_state->reservations);
+    cake__expiries_reset(shard_state, 0);
     shard_state->inflow.id = shard_state->order.id = 0;
 }
 
@@ -251,6 +253,7 @@ void cake__shard_state_enter(cake__runner_t *runner, uint64_t term)
     cake__shard_state_t *shard_state = &runner->shard_state;
     shard_state->piece_bytes = 8 * runner->loop_budget;
     shard_state->walked_keys = runner->loop_budget / 4;
+    cake__reservations_expire(&shard_state->reservations, runner->context.phase.now_ns);
     if (shard_state->term == term && cake__shard_state_is_current(shard_state, runner->direct.dataset))
         return;
     clear_shard_state(shard_state);
@@ -260,6 +263,7 @@ void cake__shard_state_enter(cake__runner_t *runner, uint64_t term)
     shard_state->term = term;
     shard_state->version = shard_state->dataset->version;
     cake__shard_state_raise_commit_versions(shard_state);
+    cake__expiries_reset(shard_state, runner->wall_ms);
     read_records(runner);
     runner->context.txn.err = 0;
     cake__raw_scan(&runner->context.txn, &(cake__range_t){.prefix = cake__slice_str(CAKE__PREPARED_RECORDS)},
@@ -284,6 +288,8 @@ void cake__shard_state_init(cake__shard_state_t *shard_state, const cake_alloc_t
         shard_state->invocation.keys.alloc = alloc;
     shard_state->outflow.deferred.alloc = shard_state->outflow.blocks.alloc = shard_state->outflow.scratch.alloc =
         alloc;
+    cake__reservations_init(&shard_state->reservations, alloc);
+    cake__host_init(&shard_state->host, alloc);
     cake__list_init(&shard_state->prepared);
     cake__map_init(&shard_state->prepared_by_id, alloc);
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
@@ -293,6 +299,7 @@ void cake__shard_state_init(cake__shard_state_t *shard_state, const cake_alloc_t
 void cake__shard_state_free(cake__shard_state_t *shard_state)
 {
     clear_shard_state(shard_state);
+    cake__host_free(&shard_state->host);
     cake__buf_free(&shard_state->invocation.data);
     cake__buf_free(&shard_state->invocation.keys);
 }

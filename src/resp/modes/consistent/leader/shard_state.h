@@ -5,7 +5,8 @@
  *   guard.c            which keys a command may use      move_target.c   staging and taking buckets, and sweeping
  *   participant.c      the two-phase commit              shard_admin.c   the plan and the surveys
  *   shard_dispatch.c   running an envelope               catalog.c       the shared scripts, functions and settings
- *   bucket_sizes.c     the sizes of the buckets
+ *   bucket_sizes.c     the sizes of the buckets          host.h          units that use the keys of other shards
+ *   shared_time.c      one time for all shards           reservations.h  keeping transactions from starving
  *
  * These records of the hidden database are the durable state:
  *
@@ -26,6 +27,8 @@
 #include "resp/commands/call.h"
 #include "resp/modes/consistent/formats/envelope.h"
 #include "resp/modes/consistent/formats/plan.h"
+#include "resp/modes/consistent/leader/host.h"
+#include "resp/modes/consistent/leader/reservations.h"
 #include "types/engine/direct.h"
 
 #define CAKE__SHARD_STATE_RECORDS "shard/"
@@ -102,15 +105,13 @@ typedef struct cake__size_scan {
     cake__bucket_set_t owned;
 } cake__size_scan_t;
 
-/* A route that has waited long for a key reserves it, so that younger transactions cannot starve the route. */
-typedef struct cake__reservation {
-    uint64_t key_hash;
-    uint64_t route;
-    uint64_t waiting_since_ns;
-    uint64_t expires_ns;
-} cake__reservation_t;
+/* The leader remembers when it has expired its latest keys (shared_time.c). */
+typedef struct cake__expiries {
+    uint64_t latest_ms;
+    uint64_t unknown_ms; /* Any key may have expired until this time. */
+    struct cake__expired_key *slots;
+} cake__expiries_t;
 
-#define CAKE__RESERVATIONS    64u
 #define CAKE__COMMIT_VERSIONS 256u
 
 /* This struct holds the state of the item that is running. */
@@ -118,10 +119,16 @@ typedef struct cake__invocation {
     cake__envelope_t envelope; /* A bare item has the verb CAKE__VERB_RUN. */
     bool is_wrapped;
     cake__shard_verdict_t verdict;
-    cake__buf_t data;    /* These bytes become verdict.data. */
-    bool is_open;        /* A unit of a client is running. */
-    bool has_voted;      /* The item has been validated, prepared or decided. */
-    bool has_crossed;    /* A script has used a key of another slot. */
+    cake__buf_t data; /* These bytes become verdict.data. */
+    bool is_open;     /* A unit of a client is running. */
+    bool has_voted;   /* The item has been validated, prepared or decided. */
+    bool has_crossed; /* A script has used a key of another slot, although it may not. */
+    bool may_cross;   /* The client's node can run a unit that uses several shards. */
+    bool has_calls;   /* The item is a CAKE__ITEM_CALLS. */
+    bool has_shared_time;
+    bool may_write; /* The current command may change its keys. */
+    cake__claimant_t claimant;
+    cake_slice_t script; /* The current script has this text, digest or name. SORT has none. */
     bool is_unchanged;   /* No key of the unit has changed since envelope.known_version. */
     uint64_t unadmitted; /* The guard has yet to admit so many commands of the item's transaction. */
     /* A script is confined to this slot of slot_db. With CAKE__NO_SLOT, it may use only unsharded databases. Other
@@ -130,7 +137,7 @@ typedef struct cake__invocation {
     unsigned slot_db;
     unsigned checked_db;
     cake_slice_t checked_key; /* The guard has last admitted this key, which lies in the item. */
-    cake__buf_t keys;         /* A transaction that prepares has used these keys. */
+    cake__buf_t keys;         /* A unit that may lock or reserve its keys has used these. */
     size_t last_key_at;
 } cake__invocation_t;
 
@@ -154,8 +161,8 @@ typedef struct cake__shard_state {
     const cake__prepared_t *bucket_lock;
     uint64_t closed_until_ns; /* No transaction locks keys until this time, so that a wider lock gets its turn. */
     uint64_t closing_route;   /* This route wants that lock. */
-    cake__reservation_t reservations[CAKE__RESERVATIONS];
-    uint64_t reserved_until_ns; /* All reservations expire by this time. */
+    cake__reservations_t reservations;
+    cake__expiries_t expiries;
     /* A prepared write gives its keys the version of its preparation, so a key can change without reaching the current
      * version. No such write to the keys with one hash has been applied after the version in their element. */
     uint64_t commit_versions[CAKE__COMMIT_VERSIONS];
@@ -177,6 +184,7 @@ typedef struct cake__shard_state {
     size_t piece_bytes; /* A move sends about this much at a time. */
     size_t walked_keys; /* One step of a move, a sweep or a census visits at most this many keys. */
     cake__invocation_t invocation;
+    cake__host_run_t host;
 } cake__shard_state_t;
 
 static inline bool cake__shard_state_owns(const cake__shard_state_t *shard_state, unsigned db, unsigned bucket)
@@ -254,6 +262,15 @@ static inline bool cake__decline(struct cake__runner *runner, cake__shard_refusa
 {
     return !cake__refuse(runner, refusal);
 }
+
+/* shared_time.c */
+/* Determines the age of the envelope's transaction, and makes its time the current one until the next function. */
+void cake__shared_time_adopt(struct cake__runner *runner);
+void cake__shared_time_leave(struct cake__runner *runner);
+void cake__expiries_reset(cake__shard_state_t *shard_state, uint64_t now_ms);
+/* The next two functions refer to a key of the current database, and to the current time. */
+void cake__expiries_note(struct cake__runner *runner, cake_slice_t key);
+bool cake__has_expired_later(const struct cake__runner *runner, cake_slice_t key);
 
 /* participant.c */
 /* The next two functions end the unit of a client with a vote. */

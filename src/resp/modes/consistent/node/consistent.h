@@ -119,4 +119,7 @@ void cake__subscriptions_anticipate(const cake__resp_call_t *call, cake__interes
 void cake__subscriptions_report(cake__consistent_t *consistent, const cake__topic_t *topic);
 void cake__subscriptions_renew(cake__consistent_t *consistent);
 
+/* Returns the error with which a sharded database rejects a command between MULTI and EXEC, or NULL. */
+const char *cake__consistent_queue_rejection(const cake__resp_call_t *call);
+
 #endif

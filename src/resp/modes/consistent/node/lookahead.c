@@ -120,9 +120,7 @@ static bool passes_checks(scan_t *scan)
     const bool has_subcommand = cake__subcommand_check(&call);
     scan->session->access.is_probing = false;
     call.caller->subcommand = subcommand;
-    return has_subcommand && has_rights(scan) &&
-           (!scan->is_sharded ||
-            cake__sharding_rejection(scan->command, request->argv, request->argc, CAKE__IN_TRANSACTION) == NULL);
+    return has_subcommand && has_rights(scan) && (!scan->is_sharded || cake__consistent_queue_rejection(&call) == NULL);
 }
 
 /* ---- Kinds of commands ------------------------------------------------------------------------------------------- */

@@ -1,6 +1,16 @@
 /* mode.c implements cake__mode_t for the node of the client. The leader's side is in runner.c. */
 #include "resp/commands/slots.h"
 #include "resp/modes/consistent/node/consistent.h"
+#include "store/frontend.h"
+
+const char *cake__consistent_queue_rejection(const cake__resp_call_t *call)
+{
+    const cake__session_t *session = cake__session_of(call);
+    if (!session->is_cluster && call->command->spread != SPREAD_SWAP &&
+        cake__store_understands(session->context->store, CAKE__FEATURE_CROSS_SHARD))
+        return NULL;
+    return cake__sharding_rejection(call->command, call->argv, call->argc, CAKE__IN_TRANSACTION);
+}
 
 /* The leader checks each command. A command that a sharded database rejects must also abort its transaction. */
 static bool admit(cake__resp_call_t *call, const cake__resp_db_t *db)
@@ -8,7 +18,7 @@ static bool admit(cake__resp_call_t *call, const cake__resp_db_t *db)
     if (!cake__session_of(call)->state.is_in_multi || cake__has_flag(call, CMD_NO_QUEUE) ||
         !cake__consistent_is_sharded(db->context->consistent, cake__db_number(db)))
         return true;
-    const char *rejection = cake__sharding_rejection(call->command, call->argv, call->argc, CAKE__IN_TRANSACTION);
+    const char *rejection = cake__consistent_queue_rejection(call);
     return rejection == NULL || cake__reject(call, rejection);
 }
 

@@ -9,14 +9,15 @@
  * first attempt prepares all parts concurrently. After a conflict, the parts prepare in the order of their shards.
  * Of a node's transactions that wait for the same key, only the oldest keeps its locks and retries. */
 #include "group/group.h"
-#include "resp/modes/consistent/routing/route_parts.h"
+#include "resp/modes/consistent/routing/coordinator.h"
 #include "store/frontend.h"
 
 #define READ_ATTEMPTS   3u    /* A read uses locks after this many attempts. */
 #define PATIENCE_MAX_MS 4000u /* If this node fails, other commands wait this long for its locks. */
 #define BUNDLE_WAITS    2u    /* A bundle gives up after this many retries, because one key delays all its units. */
 #define CHAIN_MS        1500u /* Units that could only run one after the other stay in their bundle for this long. */
-#define SAVED_MS        10u   /* A decider without keys costs further entries, so it has to save this much time. */
+#define CLOCK_AGE_MS    250u /* An attempt that still waits after this time starts again, because its TTLs have aged. */
+#define SAVED_MS        10u  /* A decider without keys costs further entries, so it has to save this much time. */
 
 static void begin_attempt(cake__routing_t *route);
 
@@ -28,7 +29,7 @@ static bool may_have_committed(const cake__routing_t *route)
     return decider != NULL && (decider->stage != CAKE__PART_DUE || cake__may_have_decided(decider->err));
 }
 
-static void abort_parts(cake__routing_t *route)
+void cake__coordinator_abort(cake__routing_t *route)
 {
     CAKE__PARTS_FOR_EACH(part, route)
     {
@@ -41,11 +42,16 @@ static void abort_parts(cake__routing_t *route)
     }
 }
 
-static void fail_route(cake__routing_t *route, const cake__route_part_t *part, int err)
+/* If the decision is unknown, the locks stay until their shards have asked the decider. */
+void cake__coordinator_fail(cake__routing_t *route, const cake__route_part_t *part, int err)
 {
-    abort_parts(route);
+    const bool is_in_doubt =
+        part != NULL && part->envelope.verb == CAKE__VERB_DECIDE && cake__may_have_decided(part->err);
+    if (!is_in_doubt)
+        cake__coordinator_abort(route);
+    cake__hosted_release(route, false);
     route->failed_shard = part == NULL ? CAKE__HOME : part->shard;
-    cake__route_answer(route, err);
+    cake__route_answer(route, is_in_doubt ? CAKE_EUNCERTAIN : err);
 }
 
 static bool is_bundle(const cake__routing_t *route)
@@ -69,16 +75,18 @@ static void retry_step(cake__routing_t *route, const cake__route_part_t *part, v
 {
     route->step = step;
     if (has_reached_limit(route, part))
-        fail_route(route, part, CAKE_EBUSY);
+        cake__coordinator_fail(route, part, CAKE_EBUSY);
     else if (!cake__route_wait(route, part->refusal != CAKE__REFUSED_LOCKED))
-        fail_route(route, part, CAKE_ENOTENOUGHNODES);
+        cake__coordinator_fail(route, part, CAKE_ENOTENOUGHNODES);
 }
 
-static void retry_attempt(cake__routing_t *route, const cake__route_part_t *part)
+void cake__coordinator_retry(cake__routing_t *route, const cake__route_part_t *part)
 {
-    abort_parts(route);
+    cake__coordinator_abort(route);
     if (part->refusal != CAKE__REFUSED_LOCKED)
         (void)cake__route_queue(route, route->woken_slot);
+    if (part->refusal == CAKE__REFUSED_FENCED)
+        route->fenced_ms = (cake__now_ns(route->consistent->store->env) - route->attempt_ns) / CAKE_NS_PER_MS;
     retry_step(route, part, begin_attempt);
 }
 
@@ -109,7 +117,14 @@ static void merge_results(cake__routing_t *route, const cake__route_part_t *veto
 
 static void merge_all_results(cake__routing_t *route)
 {
-    merge_results(route, NULL);
+    cake__route_part_t *whole = route->decider != NULL ? route->decider : route->parts[0];
+    if (!route->is_whole) {
+        merge_results(route, NULL);
+        return;
+    }
+    cake__buf_free(&route->outcome);
+    route->outcome = whole->bytes;
+    whole->bytes = (cake__buf_t){.alloc = route->outcome.alloc};
 }
 
 static void answer_now(cake__routing_t *route)
@@ -133,20 +148,17 @@ static void answer_after_catalog(cake__routing_t *route)
         answer_now(route);
 }
 
-static void answer_with_results(cake__routing_t *route)
+void cake__coordinator_answer(cake__routing_t *route)
 {
     if (route->is_whole) {
-        cake__buf_free(&route->outcome);
-        route->outcome = route->parts[0]->bytes;
-        route->parts[0]->bytes = (cake__buf_t){.alloc = route->outcome.alloc};
+        merge_all_results(route);
         answer_after_catalog(route);
     } else {
         cake__route_compute(route, merge_all_results, answer_after_catalog);
     }
 }
 
-/* Returns the part that ends the attempt, or else a locked one, or NULL. The other parts become accepted. */
-static cake__route_part_t *review_parts(cake__routing_t *route)
+cake__route_part_t *cake__coordinator_review(cake__routing_t *route)
 {
     cake__route_part_t *locked = NULL, *refused = NULL, *failed = NULL;
     CAKE_ASSERT(route->pending == 0);
@@ -211,28 +223,34 @@ static bool are_all_unchanged(const cake__routing_t *route)
 
 static void end_validation(cake__routing_t *route)
 {
-    const cake__route_part_t *part = review_parts(route);
+    const cake__route_part_t *part = cake__coordinator_review(route);
     if (part == NULL)
-        answer_with_results(route);
+        cake__coordinator_answer(route);
     else if (part->err != 0)
-        fail_route(route, part, part->err);
+        cake__coordinator_fail(route, part, part->err);
     else
-        retry_attempt(route, part);
+        cake__coordinator_retry(route, part);
+}
+
+static bool has_old_time(const cake__routing_t *route)
+{
+    return route->is_timed &&
+           cake__now_ns(route->consistent->store->env) - route->attempt_ns >= CLOCK_AGE_MS * CAKE_NS_PER_MS;
 }
 
 static void end_running(cake__routing_t *route)
 {
-    const cake__route_part_t *obstacle = review_parts(route);
+    const cake__route_part_t *obstacle = cake__coordinator_review(route);
     if (obstacle != NULL && obstacle->err != 0) {
-        fail_route(route, obstacle, obstacle->err);
-    } else if (obstacle != NULL && obstacle->refusal == CAKE__REFUSED_LOCKED) {
+        cake__coordinator_fail(route, obstacle, obstacle->err);
+    } else if (obstacle != NULL && obstacle->refusal == CAKE__REFUSED_LOCKED && !has_old_time(route)) {
         if (route->woken_slot != 0)
             (void)cake__route_queue(route, route->woken_slot);
         retry_step(route, obstacle, run_parts);
     } else if (obstacle != NULL) {
-        retry_attempt(route, obstacle);
+        cake__coordinator_retry(route, obstacle);
     } else if (route->isolation != CAKE__READS || route->count < 2 || are_all_unchanged(route)) {
-        answer_with_results(route);
+        cake__coordinator_answer(route);
     } else {
         route->step = end_validation;
         CAKE__PARTS_FOR_EACH(part, route)
@@ -249,7 +267,7 @@ static void end_running(cake__routing_t *route)
 
 static void end_committing(cake__routing_t *route)
 {
-    if (review_parts(route) == NULL)
+    if (cake__coordinator_review(route) == NULL)
         (void)cake__shard_call(cake__shards_find(route->consistent, route->decider->shard),
                                &(cake__envelope_t){CAKE__VERB_FORGET, .id = route->id}, NULL, NULL);
     route->step = NULL;
@@ -260,12 +278,13 @@ static void end_committing(cake__routing_t *route)
 /* A deleted shard had no prepared transaction. */
 static void commit_parts(cake__routing_t *route)
 {
+    const cake__envelope_t envelope = {CAKE__VERB_COMMIT, .id = route->id, .route = route->ticket};
     route->step = end_committing;
     CAKE__PARTS_FOR_EACH(part, route)
     {
         part->may_hold_locks = false;
         if (part != route->decider && !cake__plan_has_deleted(&route->consistent->sharding.plan, part->shard))
-            cake__part_signal(part, &(cake__envelope_t){CAKE__VERB_COMMIT, .id = route->id}, NULL);
+            cake__part_signal(part, &envelope, NULL);
     }
 }
 
@@ -288,7 +307,7 @@ void cake__route_complete(cake__consistent_t *consistent, uint64_t id, uint16_t 
 
 static void end_voting(cake__routing_t *route);
 
-static void send_vote(cake__route_part_t *part, cake__shard_verb_t verb, cake_slice_t data)
+void cake__coordinator_vote(cake__route_part_t *part, cake__shard_verb_t verb, cake_slice_t data)
 {
     const cake__routing_t *route = part->route;
     CAKE_ASSERT(route->id != 0 && part->stage == CAKE__PART_DUE && !part->may_hold_locks);
@@ -303,21 +322,26 @@ static void send_vote(cake__route_part_t *part, cake__shard_verb_t verb, cake_sl
     cake__part_send(part);
 }
 
-static void send_decision(cake__routing_t *route)
+void cake__coordinator_list_prepared(const cake__routing_t *route, cake__buf_t *out)
 {
-    cake__buf_t others = {.alloc = route->consistent->alloc};
     CAKE__PARTS_FOR_EACH(part, route)
     {
         if (part == route->decider)
             continue;
         CAKE_ASSERT(part->stage == CAKE__PART_ACCEPTED && part->may_hold_locks);
-        cake__put_u16(&others, part->shard);
+        cake__put_u16(out, part->shard);
     }
+}
+
+static void send_decision(cake__routing_t *route)
+{
+    cake__buf_t others = {.alloc = route->consistent->alloc};
+    cake__coordinator_list_prepared(route, &others);
     route->step = end_voting;
     if (others.err != 0 || route->decider->body.err != 0)
-        fail_route(route, route->decider, CAKE_ENOMEM);
+        cake__coordinator_fail(route, route->decider, CAKE_ENOMEM);
     else
-        send_vote(route->decider, CAKE__VERB_DECIDE, cake__buf_slice(&others));
+        cake__coordinator_vote(route->decider, CAKE__VERB_DECIDE, cake__buf_slice(&others));
     cake__buf_free(&others);
 }
 
@@ -329,7 +353,7 @@ static void collect_votes(cake__routing_t *route)
     {
         if (part == route->decider || part->stage != CAKE__PART_DUE || (has_sent && route->is_ordered))
             continue;
-        send_vote(part, CAKE__VERB_PREPARE, cake__slice(NULL, 0));
+        cake__coordinator_vote(part, CAKE__VERB_PREPARE, cake__slice(NULL, 0));
         has_sent = true;
     }
     if (!has_sent && route->decider == NULL)
@@ -340,8 +364,11 @@ static void collect_votes(cake__routing_t *route)
         send_decision(route);
 }
 
+/* A transaction with a host reserves its keys in any order, and may be waiting for the locks of this one. */
 static bool may_wait_for(const cake__routing_t *route, const cake__route_part_t *locked)
 {
+    if ((locked->verdict.notes & CAKE__IS_RESERVED) != 0 || has_old_time(route))
+        return false;
     CAKE__PARTS_FOR_EACH(part, route)
     {
         if (part->may_hold_locks && part->shard > locked->shard)
@@ -359,20 +386,23 @@ static void announce_commit(cake__routing_t *route)
     commit_parts(route);
 }
 
+void cake__coordinator_commit(cake__routing_t *route)
+{
+    cake__route_compute(route, merge_all_results, announce_commit);
+}
+
 static void end_voting(cake__routing_t *route)
 {
-    const cake__route_part_t *obstacle = review_parts(route);
+    const cake__route_part_t *obstacle = cake__coordinator_review(route);
     if (obstacle == NULL && route->decider != NULL && route->decider->stage == CAKE__PART_ACCEPTED) {
-        cake__route_compute(route, merge_all_results, announce_commit);
+        cake__coordinator_commit(route);
     } else if (obstacle == NULL) {
         collect_votes(route);
-    } else if (obstacle == route->decider && cake__may_have_decided(obstacle->err)) {
-        route->failed_shard = obstacle->shard; /* The locks stay until their shards have asked the decider. */
-        cake__route_answer(route, CAKE_EUNCERTAIN);
     } else if (obstacle->err != 0) {
-        fail_route(route, obstacle, obstacle->err == CAKE_EUNCERTAIN ? CAKE_ENOTENOUGHNODES : obstacle->err);
+        cake__coordinator_fail(route, obstacle,
+                               obstacle->err == CAKE_EUNCERTAIN ? CAKE_ENOTENOUGHNODES : obstacle->err);
     } else if (obstacle->refusal == CAKE__REFUSED_VETOED && obstacle != &route->spare) {
-        abort_parts(route);
+        cake__coordinator_abort(route);
         merge_results(route, obstacle);
         answer_now(route);
     } else if (obstacle->refusal == CAKE__REFUSED_LOCKED && !cake__route_queue(route, obstacle->verdict.key_hash) &&
@@ -380,25 +410,29 @@ static void end_voting(cake__routing_t *route)
         route->is_ordered = true;
         retry_step(route, obstacle, collect_votes);
     } else {
-        if (obstacle->refusal == CAKE__REFUSED_FENCED)
-            route->fenced_ms = (cake__now_ns(route->consistent->store->env) - route->attempt_ns) / CAKE_NS_PER_MS;
         route->is_ordered |= obstacle->refusal == CAKE__REFUSED_LOCKED || obstacle == &route->spare;
-        retry_attempt(route, obstacle);
+        cake__coordinator_retry(route, obstacle);
     }
+}
+
+cake__route_part_t *cake__coordinator_find_leaderless(cake__routing_t *route)
+{
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        const cake__shard_t *shard = cake__shards_open(route->consistent, part->shard);
+        if (shard == NULL || !cake__feed_state(shard->executor.group).has_path)
+            return part;
+    }
+    return NULL;
 }
 
 /* A transaction that cannot finish would keep its keys on the healthy shards locked, so it waits without locks. */
 static bool awaits_leaders(cake__routing_t *route)
 {
-    CAKE__PARTS_FOR_EACH(part, route)
-    {
-        const cake__shard_t *shard = cake__shards_open(route->consistent, part->shard);
-        if (shard != NULL && cake__feed_state(shard->executor.group).has_path)
-            continue;
-        retry_attempt(route, part);
-        return true;
-    }
-    return false;
+    const cake__route_part_t *part = cake__coordinator_find_leaderless(route);
+    if (part != NULL)
+        cake__coordinator_retry(route, part);
+    return part != NULL;
 }
 
 /* The locks on the other shards wait for the decider, which therefore has to outlive this node. */
@@ -438,21 +472,26 @@ static cake__route_part_t *choose_decider(cake__routing_t *route)
     return highest;
 }
 
-static void begin_commit(cake__routing_t *route)
+void cake__coordinator_begin_commit(cake__routing_t *route)
 {
-    const bool is_lock = route->splitter == &cake__lock_splitter;
-    for (size_t i = 1; i < route->count; i++) /* This order prevents deadlocks. */
-        CAKE_ASSERT(route->parts[i - 1]->shard < route->parts[i]->shard);
-    if (awaits_leaders(route))
-        return;
-    if (route->decider == NULL && !is_lock)
-        route->decider = choose_decider(route);
+    const bool is_lock = route->decider == NULL;
     const cake__shard_t *decider = cake__shards_open(route->consistent, is_lock ? CAKE__HOME : route->decider->shard);
     route->id = cake__draw_u64(route->consistent->store->env) | 1;
     route->fence = decider == NULL ? 0 : decider->fence;
     if (!is_lock)
         route->patience_ms = cake__min_u64(CAKE__LOCK_PATIENCE_MS + 2 * route->fenced_ms, PATIENCE_MAX_MS);
     route->attempt_ns = cake__now_ns(route->consistent->store->env);
+}
+
+static void begin_voting(cake__routing_t *route)
+{
+    for (size_t i = 1; i < route->count; i++) /* This order prevents deadlocks. */
+        CAKE_ASSERT(route->parts[i - 1]->shard < route->parts[i]->shard);
+    if (awaits_leaders(route))
+        return;
+    if (route->decider == NULL && route->splitter != &cake__lock_splitter)
+        route->decider = choose_decider(route);
+    cake__coordinator_begin_commit(route);
     collect_votes(route);
 }
 
@@ -511,17 +550,32 @@ static bool awaits_woken_clients(cake__routing_t *route)
     return false;
 }
 
+static void read_clock(cake__routing_t *route)
+{
+    if (route->isolation == CAKE__HOSTED)
+        return;
+    route->is_timed = route->knows_hosts && route->count > 1 && route->splitter != &cake__lock_splitter &&
+                      (route->isolation == CAKE__READS || route->isolation == CAKE__WRITES);
+    if (!route->is_timed)
+        return;
+    route->clock_ms = cake__wall_ms(route->consistent->store->env);
+    route->attempt_ns = cake__now_ns(route->consistent->store->env);
+}
+
 static void send_parts(cake__routing_t *route)
 {
     const bool uses_locks = route->isolation == CAKE__WRITES ||
                             (route->isolation == CAKE__READS && route->attempts >= READ_ATTEMPTS && !is_bundle(route));
     spread_scripts(route);
+    read_clock(route);
     if (route->err != 0 || route->trail.err != 0)
-        fail_route(route, NULL, route->err != 0 ? route->err : route->trail.err);
+        cake__coordinator_fail(route, NULL, route->err != 0 ? route->err : route->trail.err);
     else if (awaits_woken_clients(route))
-        retry_attempt(route, route->parts[0]);
+        cake__coordinator_retry(route, route->parts[0]);
+    else if (route->isolation == CAKE__HOSTED)
+        cake__hosted_start(route);
     else if ((uses_locks && route->count > 1) || route->splitter == &cake__lock_splitter)
-        begin_commit(route);
+        begin_voting(route);
     else if (route->isolation != CAKE__READS || route->count < 2)
         run_parts(route);
     else if (!is_bundle(route) || !awaits_leaders(route))
@@ -575,7 +629,7 @@ int cake__shards_lock(cake__consistent_t *consistent, uint64_t patience_ms, cake
 
 static void end_unlocking(cake__routing_t *route)
 {
-    bool has_held = review_parts(route) == NULL;
+    bool has_held = cake__coordinator_review(route) == NULL;
     CAKE__PARTS_FOR_EACH(part, route)
     has_held &= part->verdict.held_locks;
     route->id = 0;

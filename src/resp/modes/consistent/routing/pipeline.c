@@ -1,6 +1,7 @@
 /* pipeline.c sends the units of a pipeline in rounds, and returns their replies in order. See pipeline.h. */
 #include "resp/modes/consistent/routing/pipeline.h"
 
+#include "resp/modes/consistent/routing/roaming.h"
 #include "resp/protocol/reply_reader.h"
 #include "store/frontend.h"
 
@@ -55,6 +56,8 @@ static void collect_replies(cake__routing_t *route)
         } else if (part != NULL && cake__reader_left(&part->replies) > 0) {
             const cake_slice_t trace = cake__get_string(&part->traces, SIZE_MAX);
             take_reply(route, unit, trace, cake__get_string(&part->replies, SIZE_MAX));
+        } else if (part != NULL && unit->roaming_id != 0 && (part->verdict.notes & CAKE__HAS_ROAMED) != 0) {
+            unit->roaming_id = CAKE__ALWAYS_ROAMS;
         }
     }
     cake__buf_free(&kept);

@@ -13,6 +13,9 @@
  * that runs several units as one transaction, so they share one two-phase commit, and may share keys. A bundle that
  * meets an obstacle has no effects, and the next round tries a smaller one.
  *
+ * A unit that may roam (roaming.h) can share a key with any other unit. It therefore joins a bundle with all earlier
+ * units, or else waits for them, and the units after it join that bundle too, or wait.
+ *
  * The pipeline ends before a command that blocks, or that uses more than its slots of one database. Such a command
  * thereby waits for the earlier ones. */
 #ifndef CAKE_RESP_MODES_CONSISTENT_ROUTING_PIPELINE_H
@@ -37,8 +40,9 @@ typedef struct cake__routed_unit {
     uint16_t first_slot;
     bool is_transaction;
     bool writes;
-    bool may_bundle; /* The unit has the same outcome within a larger transaction as on its own. */
-    bool is_large;   /* The reply has exceeded CAKE__SHORT_REPLY_MAX. */
+    bool may_bundle;     /* The unit has the same outcome within a larger transaction as on its own. */
+    bool is_large;       /* The reply has exceeded CAKE__SHORT_REPLY_MAX. */
+    uint64_t roaming_id; /* The unit may roam if the script with this ID may. */
 
     uint16_t shard; /* In the current round, this shard owns the first slot. */
     bool is_spread; /* Another shard owns one of the further slots. */

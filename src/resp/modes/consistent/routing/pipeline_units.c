@@ -1,6 +1,7 @@
 /* pipeline_units.c reads the units of a pipeline, and chooses their paths for each round. See pipeline.h. */
 #include "resp/acl/check.h"
 #include "resp/modes/consistent/routing/pipeline.h"
+#include "resp/modes/consistent/routing/roaming.h"
 #include "store/frontend.h"
 
 #define KEPT_MAX       (4u << 20) /* Above this size of early replies, only the path of the next reply gets units. */
@@ -36,7 +37,8 @@ static bool add_slots(cake__routing_t *route, cake__routed_unit_t *unit, const c
     unsigned last = CAKE__NO_SLOT;
     for (size_t at = 0; (at = cake__command_next_key(command, request->argv, request->argc, at)) != 0;) {
         const unsigned slot = cake__slot_of(request->argv[at]);
-        if (last != CAKE__NO_SLOT && slot != last && (command->spread == SPREAD_NONE || command->spread > SPREAD_OK))
+        if (last != CAKE__NO_SLOT && slot != last &&
+            (command->spread == SPREAD_NONE ? !route->may_cross : command->spread > SPREAD_OK))
             unit->may_bundle = false;
         last = slot;
         if (unit->slot_count == 0)
@@ -58,7 +60,12 @@ static reach_t add_command(cake__routing_t *route, cake__routed_unit_t *unit, co
     if (command == NULL || command->spread > SPREAD_COPY || (command->spread == SPREAD_COPY && request->argc > 4) ||
         (!unit->is_transaction && (cake__command_flags(command, request->argv, request->argc) & CMD_BLOCKING) != 0))
         return REACHES_ALL;
-    const bool has_keys = add_slots(route, unit, command);
+    const uint64_t id = cake__roaming_id(route, command);
+    const bool has_keys = add_slots(route, unit, command) || cake__may_roam(route, id);
+    if (id != 0 && id != unit->roaming_id)
+        unit->roaming_id = cake__may_roam(route, unit->roaming_id) ? CAKE__ALWAYS_ROAMS : id;
+    if (unit->slot_count == 0 && has_keys) /* No slot would order the unit after its script has become known. */
+        unit->roaming_id = CAKE__ALWAYS_ROAMS;
     unit->writes |= !cake__has_no_effects(command);
     unit->may_bundle &=
         (has_keys || (command->flags & CMD_PRIVATE) != 0) && (command->flags & (CMD_NO_MULTI | CMD_NO_QUEUE)) == 0;
@@ -253,6 +260,38 @@ static cake__unit_path_t choose_path(const round_t *round, cake__routed_unit_t *
     return has_room || unit == first ? path : CAKE__PATH_NONE;
 }
 
+static cake__routed_unit_t *find_roaming_unit(const cake__routing_t *route)
+{
+    CAKE__OPEN_UNITS_FOR_EACH(unit, route, route->answered)
+    {
+        if (cake__may_roam(route, unit->roaming_id))
+            return unit;
+    }
+    return NULL;
+}
+
+/* Returns whether the first units form a bundle that includes the roaming one. The later units then have no path. */
+static bool bundle_in_order(cake__routing_t *route, const cake__routed_unit_t *roaming)
+{
+    const cake__routed_unit_t *last = NULL;
+    size_t count = 0;
+    CAKE__OPEN_UNITS_FOR_EACH(unit, route, route->answered)
+    {
+        if (!unit->may_bundle || count == route->bundle_max || route->trail.len > KEPT_MAX)
+            break;
+        last = unit;
+        count++;
+    }
+    if (count < 2 || last < roaming)
+        return false;
+    CAKE__OPEN_UNITS_FOR_EACH(unit, route, route->answered)
+    {
+        unit->path = unit <= last ? CAKE__PATH_WRITES : CAKE__PATH_NONE;
+        unit->follows = true;
+    }
+    return true;
+}
+
 /* An older leader would ignore the limits of the children. */
 void cake__pipeline_choose_paths(cake__routing_t *route)
 {
@@ -263,6 +302,9 @@ void cake__pipeline_choose_paths(cake__routing_t *route)
         find_shards(route, unit);
         round.slots = unit->is_spread ? slots : round.slots;
     }
+    const cake__routed_unit_t *roaming = find_roaming_unit(route);
+    if (roaming != NULL && bundle_in_order(route, roaming))
+        return;
     if (round.slots != NULL) {
         memset(slots, 0, sizeof slots);
         round.may_overlap =
@@ -276,7 +318,10 @@ void cake__pipeline_choose_paths(cake__routing_t *route)
     }
     CAKE__OPEN_UNITS_FOR_EACH(unit, route, route->answered)
     {
-        unit->path = choose_path(&round, unit);
+        if (roaming == NULL || unit < roaming)
+            unit->path = choose_path(&round, unit);
+        else
+            unit->path = unit == &route->units[route->answered] ? CAKE__PATH_ALONE : CAKE__PATH_NONE;
         round.counts[unit->path]++;
         round.is_home_ahead &= unit->path == CAKE__PATH_PART && unit->shard == CAKE__HOME;
         mark_slots(&round, unit, 1u << unit->path);

@@ -1,7 +1,7 @@
 #include "group/group.h"
 #include "register/registers.h"
 #include "resp/modes/consistent/shards/owners.h"
-#include "resp/modes/consistent/routing/route_parts.h"
+#include "resp/modes/consistent/routing/roaming.h"
 #include "resp/modes/consistent/leader/runner.h"
 #include "store/frontend.h"
 
@@ -156,8 +156,11 @@ bool cake__route_queue(cake__routing_t *route, uint64_t key_hash)
 static void free_route(cake__routing_t *route)
 {
     const cake_alloc_t *alloc = route->consistent->alloc;
-    cake__buf_t *const buffers[] = {&route->bytes, &route->outcome, &route->reply, &route->trace, &route->gaps,
-                                    &route->trail, &route->scripts, &route->slots, &route->uses};
+    cake__buf_t *const buffers[] = {&route->bytes,           &route->outcome,       &route->reply,
+                                    &route->trace,           &route->gaps,          &route->trail,
+                                    &route->scripts,         &route->slots,         &route->uses,
+                                    &route->hosting.scripts, &route->hosting.bytes, &route->hosting.transcript,
+                                    &route->hosting.reserved};
     route->consistent->store->env->ops->timer_cancel(route->consistent->store->env, &route->timer);
     cake__list_remove(&route->link);
     cake__route_clear_parts(route);
@@ -295,7 +298,7 @@ static bool copy_maps(cake__routing_t *route)
 static bool needs_worker(const cake__routing_t *route)
 {
     const cake__item_type_t type = route->item.type;
-    size_t bytes = route->bytes.len;
+    size_t bytes = route->bytes.len + route->hosting.bytes.len;
     CAKE__PARTS_FOR_EACH(part, route)
     bytes += part->bytes.len;
     return bytes / OPERATION_BYTES > route->consistent->home.runner->loop_budget &&
@@ -374,7 +377,13 @@ static void on_item_verdict(int err, const cake__shard_verdict_t *verdict, void 
 {
     cake__route_part_t *part = arg;
     note_verdict(part, err, verdict);
-    if (err == 0 && (part->route->unit_count == 0 || part->route->trail.err == 0)) {
+    if (err == 0 && (verdict->notes & CAKE__HAS_ROAMED) != 0)
+        cake__roaming_note(part->route, verdict->script_id, true);
+    if (err == 0 && verdict->refusal == CAKE__REFUSED_REMOTE) {
+        cake__buf_clear(&part->bytes);
+        cake__put_bytes(&part->bytes, verdict->data.data, verdict->data.len);
+        part->refusal = part->bytes.err == 0 ? part->refusal : CAKE__REFUSED_FAILED;
+    } else if (err == 0 && (part->route->unit_count == 0 || part->route->trail.err == 0)) {
         cake__buf_clear(&part->bytes);
         cake__put_bytes(&part->bytes, verdict->result.data, verdict->result.len);
         part->verdict = *verdict;
@@ -421,14 +430,22 @@ void cake__part_send(cake__route_part_t *part)
     cake__routing_t *route = part->route;
     cake_env_t *env = route->consistent->store->env;
     part->result = (cake__item_result_t){.db = part->item.db};
-    part->envelope.flags |= route->limits;
+    part->envelope.flags |= route->limits | (route->knows_hosts ? CAKE__KNOWS_HOSTS : 0);
     /* A read on several shards needs the versions of their leaders, and a route that waits needs its reservation. */
     part->item.suits_replica &=
         part->envelope.verb == CAKE__VERB_RUN && route->waits == 0 && (route->unit_count > 0 || route->count == 1);
-    if (route->waits > 0 && !is_queued(route)) { /* A reservation would keep the key idle until the route's turn. */
+    /* A reservation would keep the key idle until the turn of a queued route. */
+    if ((route->waits > 0 && !is_queued(route)) || route->isolation == CAKE__HOSTED) {
         route->ticket = route->ticket != 0 ? route->ticket : cake__draw_u64(env) | 1;
         part->envelope.route = route->ticket;
+    }
+    if (part->envelope.route != 0 || route->is_timed)
         part->envelope.waited_ms = (cake__now_ns(env) - route->start_ns) / CAKE_NS_PER_MS;
+    if (route->is_timed) {
+        route->begun_ms = route->begun_ms != 0 ? route->begun_ms : cake__wall_ms(env) - part->envelope.waited_ms;
+        part->envelope.flags |= CAKE__IS_TIMED;
+        part->envelope.begun_ms = route->begun_ms;
+        part->envelope.clock_ms = route->clock_ms;
     }
     if (part->sets.len > 0)
         part->envelope.sets = cake__buf_slice(&part->sets);
@@ -462,7 +479,10 @@ cake__routing_t *cake__route_new(cake__consistent_t *consistent, const cake__ite
     route->start_ns = cake__now_ns(consistent->store->env);
     route->bytes.alloc = route->outcome.alloc = route->reply.alloc = route->trace.alloc = route->gaps.alloc = alloc;
     route->trail.alloc = route->scripts.alloc = route->request.alloc = route->maps.alloc = alloc;
-    route->slots.alloc = route->uses.alloc = alloc;
+    route->slots.alloc = route->uses.alloc = route->hosting.scripts.alloc = route->hosting.bytes.alloc = alloc;
+    route->hosting.transcript.alloc = route->hosting.reserved.alloc = alloc;
+    route->knows_hosts = cake__store_understands(consistent->store, CAKE__FEATURE_CROSS_SHARD);
+    route->may_cross = route->knows_hosts && !item->has_one_db;
     init_part(&route->spare, route, CAKE__HOME);
     cake__list_init(&route->link);
     cake__list_push_back(&consistent->sharding.routes, &route->link);

@@ -3,7 +3,7 @@
  *   route.c         parts, retries and the result      split_commands.c   dividing commands and MULTI by their keys
  *   pipeline.h      several commands at a time         split_database.c   commands on whole databases, and broadcasts
  *   coordinator.c   one command, atomically            split_transfer.c   RENAME, COPY and MOVE
- *                                                      split_request.c    the requests of the C API
+ *   hosted.c        any command, through a host        split_request.c    the requests of the C API
  *
  * A route consists of *parts*, one for each shard, and works in rounds: it sends some parts, and takes its next step
  * when all of them have their verdicts. A refused command has not run, so it can be sent again. A part that has timed

@@ -3,6 +3,7 @@
 #define CAKE_RESP_MODES_CONSISTENT_ROUTING_ROUTE_PARTS_H
 
 #include "resp/commands/slots.h"
+#include "resp/modes/consistent/formats/transcript.h"
 #include "resp/modes/consistent/routing/route.h"
 
 typedef enum cake__part_stage { CAKE__PART_DUE, CAKE__PART_SENT, CAKE__PART_ACCEPTED } cake__part_stage_t;
@@ -28,6 +29,7 @@ typedef struct cake__route_part {
 
     /* Dividing and merging use these members as they like. */
     size_t count;
+    bool has_guesses;
     cake__reader_t replies, values, traces;
 } cake__route_part_t;
 
@@ -37,7 +39,29 @@ typedef enum cake__route_isolation {
     CAKE__BEST_EFFORT, /* The same, but only the home group has to respond. */
     CAKE__READS,       /* The parts only read, and must see one point in time. */
     CAKE__WRITES,      /* The parts commit together. */
+    CAKE__HOSTED,      /* The decider runs the whole item, and finds out which other parts it needs. */
 } cake__route_isolation_t;
+
+/* A route with a host keeps this state across its rounds and attempts (hosted.c). */
+typedef struct cake__hosting {
+    uint16_t host;
+    bool has_moved;      /* The calls have determined the host, and not the declared keys. */
+    cake__buf_t scripts; /* The item runs the scripts with these u64 IDs (roaming.h). */
+    cake__buf_t bytes;
+    cake__host_report_t report;    /* The latest report points into `bytes`. */
+    cake__remote_call_t misplaced; /* This node's map assigns this call to the host, unless the call has no bytes. */
+    bool locks_shards;             /* One of the calls covers a database. */
+    bool is_prepared;              /* The current round prepares, and does not just probe. */
+    cake__buf_t transcript;
+    cake__buf_t reserved; /* These u16 shards may hold reservations of the route. */
+    uint64_t reserved_ms;
+    uint64_t round_ns; /* The current round has begun at this time. */
+    unsigned rounds;
+    unsigned wasted_prepares;
+    unsigned conflicts;  /* So many validations have failed. */
+    unsigned avoidances; /* After one, the shard `avoided` gets no guessed calls. After two, no shard does. */
+    uint16_t avoided;
+} cake__hosting_t;
 
 /* A splitter turns one item into parts, and their replies into one. Errors are left in the buffers of the route. The
  * functions may run on a worker (cake__route_compute). */
@@ -67,6 +91,11 @@ struct cake__routing {
     uint64_t awaited_key; /* The route is in the queue of the key with this hash, unless the hash is 0. */
     uint64_t turn_ns;     /* The route has entered its queue, or become the first, at this time. */
     bool is_released;
+    bool knows_hosts; /* All nodes have CAKE__FEATURE_CROSS_SHARD. */
+    bool may_cross;   /* The item may use several shards in any way. */
+    bool is_timed;    /* The envelopes have the next two members. */
+    uint64_t begun_ms;
+    uint64_t clock_ms;
 
     cake_work_t work;
     void (*compute)(cake__routing_t *route); /* A worker thread owns the route while this function is set. */
@@ -117,6 +146,8 @@ struct cake__routing {
     cake__buf_t scripts; /* The commands at these offsets of the body run scripts. Each offset is a u64. */
     cake__lock_fn lock_fn;
     void *lock_arg;
+
+    cake__hosting_t hosting;
 };
 
 #define CAKE__PARTS_FOR_EACH(part, route)                                                                              \
@@ -174,6 +205,11 @@ void cake__pipeline_step(cake__routing_t *route);
 
 /* coordinator.c */
 void cake__coordinator_start(cake__routing_t *route);
+
+/* hosted.c. The first function starts an attempt whose only part is the decider. */
+void cake__hosted_start(cake__routing_t *route);
+/* Ends the route's reservations. The current parts can be skipped if their last envelopes end theirs. */
+void cake__hosted_release(cake__routing_t *route, bool skips_parts);
 
 extern const cake__splitter_t cake__commands_splitter, cake__transfer_splitter, cake__database_splitter,
     cake__broadcast_splitter, cake__lock_splitter, cake__request_splitter;

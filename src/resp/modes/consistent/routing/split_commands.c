@@ -8,7 +8,7 @@
  * run, and its own entry. */
 #include "resp/acl/check.h"
 #include "resp/modes/consistent/formats/trace.h"
-#include "resp/modes/consistent/routing/route_parts.h"
+#include "resp/modes/consistent/routing/roaming.h"
 #include "resp/protocol/reply_reader.h"
 
 typedef enum { TO_SHARD, TO_FIRST, TO_ALL, TO_NODE, TO_OWNERS } destination_t;
@@ -53,14 +53,41 @@ static void choose_shard(cake__routing_t *route, uint16_t shard)
     cake__put_u16(&route->trail, shard);
 }
 
-static void choose_destination(cake__routing_t *route, const cake__command_t *command, unsigned *db)
+static bool needs_host(cake__routing_t *route, const cake__command_t *command, unsigned db, size_t first_key)
+{
+    const cake__resp_request_t *request = &route->request;
+    const uint64_t id = cake__roaming_id(route, command);
+    if (cake__may_roam(route, id)) {
+        cake__put_u64(&route->hosting.scripts, id);
+        return true;
+    }
+    if (command->spread >= SPREAD_MOVE || (command->spread == SPREAD_COPY && request->argc > 4))
+        return command->spread != SPREAD_SWAP;
+    for (size_t at = first_key;
+         at != 0 && (at = cake__command_next_key(command, request->argv, request->argc, at)) != 0;) {
+        if (cake__route_owner(route, db, request->argv[at]) != cake__route_owner(route, db, request->argv[first_key]))
+            return true;
+    }
+    return false;
+}
+
+/* Returns whether the command changes the database of the later ones. */
+static bool selects_db(const cake__routing_t *route, const cake__command_t *command, unsigned *db)
+{
+    int64_t number;
+    if (command == NULL || command->role != ROLE_SELECT)
+        return false;
+    if (cake__resp_integer(route->request.argv[1], &number) && number >= 0 && number < CAKE_REDIS_DBS_MAX)
+        *db = (unsigned)number;
+    return true;
+}
+
+/* Returns false if the command needs a host. */
+static bool choose_destination(cake__routing_t *route, const cake__command_t *command, unsigned *db)
 {
     const cake__resp_request_t *request = &route->request;
     const size_t key = command == NULL ? 0 : cake__command_next_key(command, request->argv, request->argc, 0);
-    int64_t number;
-    if (command != NULL && command->role == ROLE_SELECT) {
-        if (cake__resp_integer(request->argv[1], &number) && number >= 0 && number < CAKE_REDIS_DBS_MAX)
-            *db = (unsigned)number;
+    if (selects_db(route, command, db)) {
         cake__put_u8(&route->trail, TO_ALL);
     } else if (command != NULL && is_transaction(route) && !cake__needs_data(command)) {
         cake__put_u8(&route->trail, (command->flags & CMD_ON_LOOP) != 0 ? TO_NODE : TO_FIRST);
@@ -71,7 +98,9 @@ static void choose_destination(cake__routing_t *route, const cake__command_t *co
     } else {
         cake__put_u8(&route->trail, TO_SHARD);
         choose_shard(route, key == 0 ? CAKE__HOME : cake__route_owner(route, *db, request->argv[key]));
+        return command == NULL || !route->may_cross || !needs_host(route, command, *db, key);
     }
+    return true;
 }
 
 static bool changes_catalog(const cake__routing_t *route, const cake__command_t *command)
@@ -81,14 +110,17 @@ static bool changes_catalog(const cake__routing_t *route, const cake__command_t 
                                                 cake__arg_index(route->request.argv[1], writers) >= 0);
 }
 
-static void choose_destinations(cake__routing_t *route)
+/* Returns false if the item needs a host. */
+static bool choose_destinations(cake__routing_t *route)
 {
     const cake__command_t *command;
     unsigned db = route->item.db;
+    bool is_divisible = route->hosting.rounds == 0;
+    cake__buf_clear(&route->hosting.scripts);
     route->isolation = CAKE__READS;
     route->changes_catalog = route->item.settings.len > 0;
     for (size_t at = 0, end = 0; cake__route_read(route, &end, &command); at = end) {
-        choose_destination(route, command, &db);
+        is_divisible &= choose_destination(route, command, &db);
         if (command == NULL || (command->flags & CMD_ON_LOOP) != 0)
             continue;
         if (cake__runs_scripts(command))
@@ -108,6 +140,42 @@ static void choose_destinations(cake__routing_t *route)
         route->decider = cake__route_part(route, CAKE__HOME);
     else if (route->count == 0)
         (void)cake__route_part(route, CAKE__HOME);
+    return is_divisible;
+}
+
+/* The keys vote for their owners. A key that is only overwritten need not travel, and a pop rarely needs any key but
+ * its first. The parts count the votes. */
+static uint16_t elect_host(cake__routing_t *route)
+{
+    const cake__resp_request_t *request = &route->request;
+    const cake__route_part_t *host = NULL;
+    const cake__command_t *command;
+    unsigned db = route->item.db;
+    for (size_t end = 0; cake__route_read(route, &end, &command);) {
+        if (command == NULL || selects_db(route, command, &db))
+            continue;
+        for (size_t at = 0; (at = cake__command_next_key(command, request->argv, request->argc, at)) != 0;) {
+            cake__route_part_t *part = cake__route_part(route, cake__route_owner(route, db, request->argv[at]));
+            part->count += (cake__command_key_flags(command, request->argv, request->argc, at) & KEY_OW) != 0 ? 1 : 2;
+            host = host == NULL || part->count > host->count ? part : host;
+            if (command->describe_wait != NULL)
+                break;
+        }
+    }
+    return host == NULL ? CAKE__HOME : host->shard;
+}
+
+static void choose_host(cake__routing_t *route)
+{
+    cake__hosting_t *hosting = &route->hosting;
+    if (route->changes_catalog)
+        hosting->host = CAKE__HOME;
+    else if (!hosting->has_moved)
+        hosting->host = elect_host(route);
+    cake__route_clear_parts(route);
+    route->decider = cake__route_part(route, hosting->host);
+    route->isolation = CAKE__HOSTED;
+    route->is_whole = !is_bundle(route);
 }
 
 /* ---- Dividing ---------------------------------------------------------------------------------------------------- */
@@ -152,7 +220,10 @@ static cake__route_part_t *find_receiver(cake__routing_t *route, destination_t d
 
 static void divide_commands(cake__routing_t *route)
 {
-    choose_destinations(route);
+    if (!choose_destinations(route)) {
+        choose_host(route);
+        return;
+    }
     route->is_whole = route->count == 1 && !is_bundle(route);
     if (route->is_whole || route->err != 0 || route->trail.err != 0)
         return;
@@ -260,8 +331,24 @@ static void merge_bundled_trace(cake__routing_t *route, const cake__command_t *c
     }
 }
 
+static void merge_hosted_bundle(cake__routing_t *route)
+{
+    cake__route_part_t *host = route->decider;
+    cake__reader_t traces = cake__reader(host->result.traces.data, host->result.traces.len);
+    const cake_slice_t trace = cake__get_string(&traces, SIZE_MAX);
+    const cake__command_t *command;
+    host->traces = cake__reader(trace.data, trace.len);
+    copy_reply(route, cake__part_reply(host));
+    for (size_t end = 0; cake__route_read(route, &end, &command);)
+        merge_bundled_trace(route, command, host);
+}
+
 static void merge_commands(cake__routing_t *route, const cake__route_part_t *veto)
 {
+    if (route->isolation == CAKE__HOSTED) {
+        merge_hosted_bundle(route);
+        return;
+    }
     if (veto != NULL || (veto = open_replies(route)) != NULL) {
         copy_reply(route, cake__part_reply(veto));
         return;

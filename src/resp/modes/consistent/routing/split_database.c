@@ -3,12 +3,9 @@
  *
  * Each envelope names the buckets that its shard has to cover. The sets come from one map, so they cover every bucket
  * exactly once, and a shard refuses a set that it does not own. */
-#include "resp/commands/args.h"
-#include "resp/commands/cursors.h"
+#include "resp/modes/consistent/formats/listings.h"
 #include "resp/modes/consistent/routing/route_parts.h"
-#include "resp/protocol/reply_reader.h"
 #include "store/frontend.h"
-#include "types/dataset/key_table.h"
 
 void cake__route_cover(cake__routing_t *route, uint32_t dbs)
 {
@@ -75,86 +72,20 @@ static void divide_database(cake__routing_t *route)
     route->is_whole = route->count == 1;
 }
 
-/* Returns the cursor of the shard that has made the least progress, and leaves each reader at its keys. */
-static cake_slice_t merge_cursors(cake__routing_t *route, uint64_t *end)
-{
-    cake_slice_t lowest = cake__slice_str("0");
-    CAKE__PARTS_FOR_EACH(part, route)
-    {
-        int64_t number = 0;
-        (void)cake__reply_take_number(&part->replies);
-        const cake_slice_t cursor = cake__reply_take_bulk(&part->replies);
-        if (!cake__resp_integer(cursor, &number) || number == 0 || cake__shared_cursor_hash((uint64_t)number) >= *end)
-            continue;
-        *end = cake__shared_cursor_hash((uint64_t)number);
-        lowest = cursor;
-    }
-    return lowest;
-}
-
-/* The next page of a scan has the keys from the hash `end` on. */
-static void merge_keys(cake__routing_t *route, uint64_t end)
-{
-    cake__buf_t keys = {.alloc = route->consistent->alloc};
-    size_t count = 0;
-    CAKE__PARTS_FOR_EACH(part, route)
-    {
-        const cake__key_table_t table = {.seed = part->verdict.table_seed};
-        for (int64_t left = cake__reply_take_number(&part->replies); left > 0 && part->replies.err == 0; left--) {
-            const cake_slice_t key = cake__reply_take_bulk(&part->replies);
-            if (end < CAKE__HASH_END && cake__key_table_hash(&table, key) >= end)
-                continue;
-            cake__reply_bulk(&(cake__reply_t){&keys, 2}, key);
-            count++;
-        }
-    }
-    cake__reply_array(&(cake__reply_t){&route->reply, 2}, count);
-    cake__put_bytes(&route->reply, keys.data, keys.len);
-    route->err = route->err != 0 ? route->err : keys.err;
-    cake__buf_free(&keys);
-}
-
-static void merge_random_keys(cake__routing_t *route)
-{
-    const uint64_t start = cake__draw_u64(route->consistent->store->env) >> 1;
-    for (size_t i = 0; i < route->count; i++) {
-        const cake_slice_t reply = cake__part_reply(route->parts[(start + i) % route->count]);
-        if (!cake__reply_is_null(reply)) {
-            cake__put_bytes(&route->reply, reply.data, reply.len);
-            return;
-        }
-    }
-    cake__reply_null(&(cake__reply_t){&route->reply, route->item.protocol});
-}
-
 static void merge_database(cake__routing_t *route, const cake__route_part_t *veto)
 {
-    const cake__reply_t to = {&route->reply, route->item.protocol};
+    cake__buf_t listings = {.alloc = route->consistent->alloc};
     const cake__command_t *command;
-    uint64_t end = CAKE__HASH_END;
-    int64_t sum = 0;
     if (!cake__route_read(route, &(size_t){0}, &command))
         return;
     CAKE__PARTS_FOR_EACH(part, route)
-    {
-        const cake_slice_t reply = cake__part_reply(veto != NULL ? veto : part);
-        if (cake__reply_is_error(reply) || command->spread == SPREAD_FLUSH) {
-            cake__put_bytes(&route->reply, reply.data, reply.len);
-            return;
-        }
-        part->replies = part->values = cake__reader(reply.data, reply.len);
-        sum += cake__reply_take_number(&part->values);
-    }
-    if (command->spread == SPREAD_SCAN) {
-        cake__reply_array(&to, 2);
-        cake__reply_bulk(&to, merge_cursors(route, &end));
-    }
-    if (command->spread == SPREAD_COUNT)
-        cake__reply_integer(&to, sum);
-    else if (command->spread == SPREAD_RANDOM)
-        merge_random_keys(route);
-    else
-        merge_keys(route, end);
+    cake__listings_add(&listings, part->verdict.table_seed, cake__part_reply(veto != NULL ? veto : part));
+    route->err = route->err != 0 ? route->err : listings.err;
+    if (route->err == 0)
+        cake__listings_merge(cake__buf_slice(&listings), command->spread,
+                             command->spread == SPREAD_RANDOM ? cake__draw_u64(route->consistent->store->env) : 0,
+                             &(cake__reply_t){&route->reply, route->item.protocol});
+    cake__buf_free(&listings);
 }
 
 const cake__splitter_t cake__database_splitter = {.divide = divide_database, .merge = merge_database};

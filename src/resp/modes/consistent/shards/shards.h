@@ -20,8 +20,9 @@
 #include "resp/modes/consistent/formats/plan.h"
 #include "resp/modes/consistent/leader/runner.h"
 
-#define CAKE__SEEN_SCRIPTS 128u
-#define CAKE__PLAN_POLL_MS 500u
+#define CAKE__SEEN_SCRIPTS  128u
+#define CAKE__KNOWN_SCRIPTS 1024u
+#define CAKE__PLAN_POLL_MS  500u
 
 struct cake__consistent;
 
@@ -173,6 +174,7 @@ typedef struct cake__sharding {
     struct {
         uint64_t hash, until_ns;
     } seen_scripts[CAKE__SEEN_SCRIPTS];
+    _Atomic uint64_t known_scripts[CAKE__KNOWN_SCRIPTS]; /* routing/roaming.c keeps its table here. */
 } cake__sharding_t;
 
 /* A node keeps this state for the BUSY errors of long scripts (node/busy.h). */

@@ -1,0 +1,297 @@
+#include "resp/modes/consistent/formats/listings.h"
+#include "resp/modes/consistent/leader/runner.h"
+#include "store/frontend.h"
+
+#define GUESSED_CALLS       4096u /* A run that has diverged may double its calls, and make this many more. */
+#define GUESSING_MS         20u
+#define BYTES_PER_OPERATION 1024u
+
+#define TOO_MANY_CALLS                                                                                                 \
+    "the command, script or transaction uses keys of other shards more than 100000 times, or sends them more than "    \
+    "128 MiB; nothing was written. Divide the work, or give the keys the same hash tag"
+
+typedef struct cake__prediction {
+    cake_slice_t result;
+    struct cake__prediction *next; /* This prediction belongs to the next call with the same bytes. */
+    struct cake__prediction *last; /* Only the first prediction of a call has this pointer. */
+} cake__prediction_t;
+
+static cake__host_run_t *host_of(cake__runner_t *runner)
+{
+    return &runner->shard_state.host;
+}
+
+void cake__host_init(cake__host_run_t *host, const cake_alloc_t *alloc)
+{
+    *host = (cake__host_run_t){.call.alloc = alloc, .calls.alloc = alloc};
+    cake__list_init(&host->copies);
+    cake__map_init_unordered(&host->predictions_by_call, alloc);
+    cake__map_init_unordered(&host->copies_by_key, alloc);
+}
+
+void cake__host_free(cake__host_run_t *host)
+{
+    CAKE_ASSERT(!host->is_active && cake__list_is_empty(&host->copies));
+    cake__buf_free(&host->call);
+    cake__buf_free(&host->calls);
+    cake__map_free(&host->copies_by_key);
+}
+
+/* ---- Calls ------------------------------------------------------------------------------------------------------- */
+
+/* Without memory, the run just has fewer predictions. */
+static void index_predictions(cake__runner_t *runner)
+{
+    cake__host_run_t *host = host_of(runner);
+    size_t count = 0;
+    for (cake__reader_t reader = host->unmatched; cake__reader_left(&reader) > 0 && reader.err == 0; count++)
+        (void)cake__get_string(&reader, SIZE_MAX);
+    host->predictions = count < 2 ? NULL : cake__calloc(runner->context.alloc, count / 2, sizeof *host->predictions);
+    for (size_t i = 0; host->predictions != NULL && i < count / 2; i++) {
+        const cake_slice_t call = cake__get_string(&host->unmatched, SIZE_MAX);
+        cake__prediction_t *own = &host->predictions[i], *first = cake__map_get(&host->predictions_by_call, call);
+        *own = (cake__prediction_t){cake__get_string(&host->unmatched, SIZE_MAX), .last = own};
+        if (first != NULL)
+            first->last = first->last->next = own;
+        else if (cake__map_put(&host->predictions_by_call, call, own) != 0)
+            break;
+    }
+}
+
+/* Calls with the same bytes get their results in order. */
+static cake_slice_t predict(cake__host_run_t *host, cake_slice_t call)
+{
+    cake__prediction_t *first = cake__map_get(&host->predictions_by_call, call);
+    if (first == NULL)
+        return cake__slice(NULL, 0);
+    const cake_slice_t result = first->result;
+    *first = first->next != NULL ? *first->next : (cake__prediction_t){{NULL, 0}};
+    return result;
+}
+
+static bool is_confirmed(const cake__host_run_t *host)
+{
+    return host->transcript.len > 0 && *(const uint8_t *)host->transcript.data != 0;
+}
+
+static bool has_room_for_call(cake__runner_t *runner)
+{
+    const cake__host_run_t *host = host_of(runner);
+    cake__txn_t *txn = &runner->context.txn;
+    cake__txn_fail(txn, host->call.err);
+    if (host->call_count >= CAKE__REMOTE_CALLS_MAX || host->calls.len + host->call.len > CAKE__REMOTE_BYTES_MAX)
+        cake__txn_refuse(txn, TOO_MANY_CALLS);
+    if (host->diverged_count != 0 && host->call_count >= 2 * host->diverged_count + GUESSED_CALLS)
+        cake__txn_fail(txn, CAKE_EBUSY);
+    return cake__direct_spend(txn, 1 + host->call.len / BYTES_PER_OPERATION);
+}
+
+cake_slice_t cake__host_call(cake__runner_t *runner)
+{
+    cake__host_run_t *host = host_of(runner);
+    const cake_slice_t call = cake__buf_slice(&host->call);
+    cake_slice_t result = {NULL, 0};
+    if (has_room_for_call(runner)) {
+        cake__reader_t next = host->unmatched;
+        cake__put_string(&host->calls, call);
+        cake__txn_fail(&runner->context.txn, host->calls.err);
+        host->call_count++;
+        if (host->diverged_count == 0 && is_confirmed(host) &&
+            cake__slice_equal(cake__get_string(&next, SIZE_MAX), call)) {
+            result = cake__get_string(&next, SIZE_MAX);
+            host->unmatched = next;
+        } else if (host->diverged_count == 0) {
+            host->diverged_count = host->call_count;
+            host->report.certain_len = host->calls.len;
+            host->cutoff_ns = cake__deadline_ns(runner->context.store->env, GUESSING_MS);
+            index_predictions(runner);
+        }
+        result = host->diverged_count == 0 ? result : predict(host, call);
+    }
+    cake__buf_reuse(&host->call);
+    return result;
+}
+
+static cake_slice_t call_command(cake__runner_t *runner, cake__remote_kind_t kind, cake_slice_t key,
+                                 const cake_slice_t *argv, size_t argc, unsigned protocol)
+{
+    const cake__reply_t to = {&host_of(runner)->call, 2};
+    cake__remote_call_begin(to.out, kind, runner->direct.db, key);
+    cake__put_u8(to.out, (uint8_t)protocol);
+    cake__reply_array(&to, argc);
+    for (size_t i = 0; i < argc; i++)
+        cake__reply_bulk(&to, argv[i]);
+    return cake__host_call(runner);
+}
+
+cake_slice_t cake__host_call_owner(cake__txn_t *txn, cake_slice_t key, const cake_slice_t *argv, size_t argc,
+                                   unsigned protocol)
+{
+    cake__runner_t *runner = CAKE_CONTAINER_OF(txn->direct, cake__runner_t, direct);
+    host_of(runner)->report.has_writes |= cake__may_write(cake__command_find(&runner->context.runtime.table, argv[0]));
+    return call_command(runner, CAKE__REMOTE_COMMAND, key, argv, argc, protocol);
+}
+
+bool cake__host_check_watch(cake__runner_t *runner, const cake__key_read_t *watch)
+{
+    cake__remote_call_begin(&host_of(runner)->call, CAKE__REMOTE_WATCH, watch->db, watch->key);
+    cake__key_read_encode(watch, &host_of(runner)->call);
+    const cake_slice_t result = cake__host_call(runner);
+    return result.len > 0 && *(const uint8_t *)result.data != 0;
+}
+
+/* ---- Commands ---------------------------------------------------------------------------------------------------- */
+
+/* The host lacks the foreign keys, so the guess is the reply for keys that are missing. */
+static void guess_reply(cake__resp_call_t *call)
+{
+    cake__host_run_t *host = host_of(cake__runner_of(call));
+    CAKE_ASSERT(host->diverged_count != 0 || call->txn->err != 0);
+    host->is_guessing = true;
+    call->command->run(call);
+    host->is_guessing = false;
+}
+
+static void run_on_owner(cake__resp_call_t *call)
+{
+    const cake_slice_t reply = cake__host_call_owner(call->txn, call->argv[cake__next_key(call, 0)], call->argv,
+                                                     call->argc, call->reply.version);
+    if (reply.len == 0)
+        guess_reply(call);
+    else
+        cake__put_bytes(call->reply.out, reply.data, reply.len);
+}
+
+static void run_on_all_shards(cake__resp_call_t *call)
+{
+    cake__runner_t *runner = cake__runner_of(call);
+    cake__buf_t listings = {.alloc = runner->context.alloc}, *out = call->reply.out;
+    const size_t start = out->len;
+    const cake_slice_t scope = cake__slice_str(call->command->role == ROLE_FLUSHALL ? "all" : "");
+    const cake_slice_t others =
+        call_command(runner, CAKE__REMOTE_DATABASE, scope, call->argv, call->argc, call->reply.version);
+    host_of(runner)->report.has_writes = true;
+    runner->direct.has_shared_cursors = true;
+    if (host_of(runner)->diverged_count != 0)
+        guess_reply(call);
+    else
+        call->command->run(call);
+    if (out->err != 0 || call->txn->err != 0)
+        return;
+    cake__listings_add(&listings, runner->direct.dataset->dbs[runner->direct.db]->objects.seed,
+                       cake__slice(out->data + start, out->len - start));
+    cake__put_bytes(&listings, others.data, others.len);
+    cake__txn_fail(call->txn, listings.err);
+    if (listings.err == 0) {
+        out->len = start;
+        cake__listings_merge(cake__buf_slice(&listings), call->command->spread, cake__txn_random(call->txn),
+                             &call->reply);
+    }
+    cake__buf_free(&listings);
+}
+
+static void begin_command(cake__runner_t *runner, const cake__resp_call_t *call)
+{
+    cake__host_run_t *host = host_of(runner);
+    cake__copies_end_command(runner);
+    host->report.local_uses += host->has_local_use;
+    host->has_local_use = false;
+    host->command = call;
+}
+
+/* A blocking command depends on its caller, and the others here may use keys that are not in one bucket. */
+static bool is_of_one_foreign_bucket(const cake__runner_t *runner, const cake__resp_call_t *call)
+{
+    const cake__spread_t spread = call->command->spread;
+    size_t at = cake__next_key(call, 0);
+    if (at == 0 || (cake__call_flags(call) & (CMD_INDIRECT | CMD_ANY_KEY | CMD_BLOCKING)) != 0 ||
+        spread == SPREAD_MOVE || (spread == SPREAD_COPY && call->argc > 4))
+        return false;
+    const unsigned bucket = cake__bucket_of(call->argv[at]);
+    if (cake__shard_state_owns(&runner->shard_state, runner->direct.db, bucket))
+        return false;
+    while ((at = cake__next_key(call, at)) != 0) {
+        if (cake__bucket_of(call->argv[at]) != bucket)
+            return false;
+    }
+    return true;
+}
+
+void cake__host_admit(cake__runner_t *runner, cake__resp_call_t *call)
+{
+    begin_command(runner, call);
+    if (is_of_one_foreign_bucket(runner, call))
+        call->substitute = run_on_owner;
+}
+
+/* The client's node assigns the buckets to the shards only after it has seen the call. */
+bool cake__host_admit_database(cake__runner_t *runner, cake__resp_call_t *call)
+{
+    begin_command(runner, call);
+    call->substitute = run_on_all_shards;
+    cake__reader_t unmatched = host_of(runner)->unmatched;
+    cake__remote_call_t next;
+    return host_of(runner)->diverged_count == 0 && runner->shard_state.invocation.envelope.verb == CAKE__VERB_DECIDE &&
+           cake__remote_call_read(&unmatched, &next) && next.kind == CAKE__REMOTE_DATABASE &&
+           next.db == runner->direct.db;
+}
+
+/* ---- Units ------------------------------------------------------------------------------------------------------- */
+
+void cake__host_begin_unit(cake__runner_t *runner)
+{
+    cake__host_run_t *host = host_of(runner);
+    host->is_active = true;
+    host->unmatched = cake__reader(host->transcript.data, host->transcript.len);
+    if (host->transcript.len > 0)
+        (void)cake__get_u8(&host->unmatched);
+    host->report = (cake__host_report_t){.clock_ms = runner->context.txn.now_ms};
+    host->call_count = host->diverged_count = 0;
+    host->is_killed = host->had_copies = false;
+}
+
+/* Under the verb RUN, the other shards hold no locks. The node can validate their reads afterward, but no write. */
+static bool may_commit(const cake__runner_t *runner)
+{
+    const cake__host_run_t *host = &runner->shard_state.host;
+    if (runner->shard_state.invocation.envelope.verb == CAKE__VERB_DECIDE)
+        return host->report.has_matched && is_confirmed(host);
+    return host->call_count == 0 || (host->report.has_matched && !host->report.has_writes);
+}
+
+static void report_calls(cake__runner_t *runner)
+{
+    cake__host_run_t *host = host_of(runner);
+    cake__txn_t *txn = &runner->context.txn;
+    host->report.is_doubtful |= txn->err != 0;
+    host->report.calls = cake__buf_slice(&host->calls);
+    if (host->diverged_count == 0)
+        host->report.certain_len = host->calls.len;
+    cake__host_report_encode(&host->report, &runner->shard_state.invocation.data);
+    const bool is_complete = host->calls.err == 0 && runner->shard_state.invocation.data.err == 0;
+    runner->session.slow_command = 0; /* A guess is not worth a worker. */
+    txn->err = 0;
+    (void)cake__refuse(runner, is_complete ? CAKE__REFUSED_REMOTE : CAKE__REFUSED_FAILED);
+}
+
+void cake__host_end_unit(cake__runner_t *runner)
+{
+    cake__host_run_t *host = host_of(runner);
+    const cake__txn_t *txn = &runner->context.txn;
+    begin_command(runner, NULL);
+    host->is_active = false;
+    host->report.has_matched = host->diverged_count == 0 && cake__reader_done(&host->unmatched);
+    host->report.has_writes |= cake__runner_has_written(runner) || runner->context.messages.len > 0;
+    const bool is_final = cake__runner_has_refused(runner) || host->is_killed ||
+                          (txn->err != 0 ? host->diverged_count == 0 : may_commit(runner));
+    if (!is_final)
+        report_calls(runner);
+    else if (txn->err == 0 && host->had_copies)
+        cake__copies_drop_effects(runner);
+    if (txn->err == 0 && host->call_count > 0)
+        runner->shard_state.invocation.verdict.notes |= CAKE__HAS_CALLED;
+    cake__buf_reuse(&host->calls);
+    cake__free(runner->context.alloc, host->predictions);
+    host->predictions = NULL;
+    cake__map_free(&host->predictions_by_call);
+}

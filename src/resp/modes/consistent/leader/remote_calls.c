@@ -1,0 +1,184 @@
+/* remote_calls.c runs the calls of a host on the owner of their keys (formats/transcript.h). */
+#include "resp/commands/listing.h"
+#include "resp/modes/consistent/formats/listings.h"
+#include "resp/modes/consistent/leader/runner.h"
+#include "resp/session/events.h"
+
+#define BYTES_PER_OPERATION 1024u
+
+/* ---- Copies ------------------------------------------------------------------------------------------------------ */
+
+static void write_member(cake__txn_t *txn, const cake__object_t *object, const cake__scored_t *member,
+                         cake__effect_writer_t *out)
+{
+    cake__effect_t put = cake__member_effect(member, object->kind);
+    put.db = txn->direct->db;
+    put.key = cake__object_key(object);
+    if (cake__direct_spend(txn, 1 + (put.name.len + put.value.len) / BYTES_PER_OPERATION))
+        cake__effect_write(out, &put);
+}
+
+static void write_named_member(cake__txn_t *txn, const cake__object_t *object, cake_slice_t name,
+                               cake__effect_writer_t *out)
+{
+    const cake__order_t members = cake__object_members(object);
+    cake__scored_t member;
+    if (cake__direct_spend(txn, 1) && cake__order_find(&members, 0, name, &member))
+        write_member(txn, object, &member, out);
+}
+
+/* The ends of a sorted set are those of its scores. */
+static void write_members(cake__txn_t *txn, const cake__object_t *object, uint64_t ends, cake__reader_t *names,
+                          cake__effect_writer_t *out)
+{
+    const cake__collection_t *collection = cake__object_collection(object);
+    const cake__order_t members = cake__object_members(object);
+    const cake__order_t *ranks =
+        collection != NULL && object->kind == CAKE__KEY_SORTED ? &collection->by_rank : &members;
+    if (ends > members.count / 2) {
+        for (cake__order_walk_t walk = cake__object_walk(object); walk.left > 0 && txn->err == 0;)
+            write_member(txn, object, cake__order_next(&walk), out);
+        return;
+    }
+    for (int is_descending = 0; is_descending <= 1; is_descending++) {
+        cake__order_walk_t walk = cake__order_from(ranks, 0, is_descending);
+        for (uint64_t i = 0; i < ends && txn->err == 0; i++)
+            write_named_member(txn, object, cake__order_next(&walk)->name, out);
+    }
+    while (cake__reader_left(names) > 0 && names->err == 0 && txn->err == 0)
+        write_named_member(txn, object, cake__get_string(names, SIZE_MAX), out);
+}
+
+static void write_copy(cake__txn_t *txn, cake_slice_t key, cake_slice_t excerpt, cake__buf_t *result)
+{
+    const cake__object_t *object = cake__direct_find(txn, key);
+    if (object == NULL)
+        return;
+    cake__reader_t reader = cake__reader(excerpt.data, excerpt.len);
+    const bool has_string = cake__get_u8(&reader) != 0, is_string = object->kind == CAKE__KEY_STRING;
+    const uint64_t ends = cake__get_varint(&reader);
+    cake__effect_t last = {is_string ? CAKE__EFFECT_SET : CAKE__EFFECT_EXPIRE, txn->direct->db, key,
+                           .value = is_string && has_string ? cake__object_string(object) : cake__slice("", 0),
+                           .expires_ms = cake__object_expiry(object)};
+    cake__put_varint(result, is_string ? 0 : cake__object_members(object).count);
+    cake__effect_writer_t out = {.bytes = *result};
+    if (!is_string)
+        write_members(txn, object, cake__max_u64(ends, 1), &reader, &out);
+    if ((is_string || last.expires_ms != 0) && cake__direct_spend(txn, last.value.len / BYTES_PER_OPERATION))
+        cake__effect_write(&out, &last);
+    *result = out.bytes;
+    cake__txn_fail(txn, reader.err);
+}
+
+/* If the copy differs, the host receives the new one from an earlier call, so its next run cannot match. */
+static void apply_write(cake__runner_t *runner, const cake__remote_call_t *call, cake__buf_t *scratch)
+{
+    cake__txn_t *txn = &runner->context.txn;
+    cake__reader_t args = cake__reader(call->args.data, call->args.len);
+    const uint64_t hash = cake__get_u64(&args);
+    write_copy(txn, call->key, cake__get_string(&args, SIZE_MAX), scratch);
+    const bool fits = scratch->err == 0 && cake__hash_bytes(scratch->data, scratch->len) == hash;
+    scratch->len = 0;
+    if (!fits)
+        return;
+    const cake_slice_t effects = cake__get_string(&args, SIZE_MAX);
+    cake__reader_t reader = cake__reader(effects.data, effects.len);
+    for (cake__effect_t effect = {.db = 0}; txn->err == 0 && cake__effect_read(&reader, &effect);) {
+        const bool is_valid =
+            effect.type <= CAKE__EFFECT_REMOVE && effect.db == call->db && cake__slice_equal(effect.key, call->key);
+        cake__txn_fail(txn, is_valid ? 0 : CAKE_EPARSE);
+        cake__direct_apply(txn, &effect);
+    }
+    while (cake__reader_left(&args) > 0 && txn->err == 0) {
+        const char class = (char)cake__get_u8(&args);
+        const cake_slice_t event = cake__get_string(&args, SIZE_MAX);
+        if (event.len > 0 && ((const char *)event.data)[event.len - 1] == '\0')
+            cake__runner_notify(runner, class, event.data, call->key);
+        cake__txn_fail(txn, args.err);
+    }
+    cake__txn_fail(txn, reader.err);
+    (void)cake__direct_find(txn, call->key); /* A new key counts as used. */
+}
+
+/* ---- Commands ---------------------------------------------------------------------------------------------------- */
+
+static void run_command(cake__runner_t *runner, cake_slice_t args, cake__buf_t *reply)
+{
+    cake__session_t *session = &runner->session;
+    cake__resp_request_t *request = &session->request;
+    cake__reader_t reader = cake__reader(args.data, args.len);
+    const unsigned protocol = cake__get_u8(&reader);
+    size_t used;
+    const int err = cake__resp_read(request, &cake__resp_widest_limits, cake__get_rest(&reader), &used);
+    if (err != 0 || request->argc == 0) {
+        cake__resp_free(request);
+        *request = (cake__resp_request_t){.alloc = runner->context.alloc};
+        cake__txn_fail(&runner->context.txn, err == CAKE_ENOMEM ? err : CAKE_EPARSE);
+        return;
+    }
+    cake__resp_call_t call = cake__call_of(session, request->argv, request->argc);
+    call.reply = (cake__reply_t){reply, protocol == 3 ? 3 : 2};
+    if (call.command == NULL || (cake__call_flags(&call) & (CMD_ON_LOOP | CMD_INDIRECT | CMD_BLOCKING)) != 0)
+        cake__txn_refuse(call.txn, "the leader of a shard does not know a command; nothing was written");
+    else if (cake__command_admit(&call))
+        call.command->run(&call);
+    cake__listing_drop(&session->caller.listing);
+    cake__txn_release(call.txn);
+}
+
+static void run_on_database(cake__runner_t *runner, cake_slice_t args, cake__buf_t *result)
+{
+    cake__buf_t reply = {.alloc = result->alloc, .max = result->max};
+    run_command(runner, args, &reply);
+    cake__listings_add(result, runner->direct.dataset->dbs[runner->direct.db]->objects.seed, cake__buf_slice(&reply));
+    result->err = result->err != 0 ? result->err : reply.err;
+    cake__buf_free(&reply);
+}
+
+static void run_call(cake__runner_t *runner, const cake__remote_call_t *call, cake__buf_t *result)
+{
+    cake__txn_t *txn = &runner->context.txn;
+    cake__reader_t args = cake__reader(call->args.data, call->args.len);
+    cake__key_read_t watch;
+    runner->direct.db = runner->session.state.db = call->db;
+    cake__direct_begin_command(&runner->direct);
+    if (!runner->context.dbs[call->db].exists)
+        cake__txn_refuse(txn, "a database is not consistent on the leader of a shard; nothing was written");
+    else if (call->kind == CAKE__REMOTE_COMMAND)
+        run_command(runner, call->args, result);
+    else if (call->kind == CAKE__REMOTE_DATABASE)
+        run_on_database(runner, call->args, result);
+    else if (call->kind == CAKE__REMOTE_WRITE)
+        apply_write(runner, call, result);
+    else if (runner->shard_state.invocation.envelope.verb == CAKE__VERB_VALIDATE)
+        (void)cake__direct_peek(txn, call->key);
+    else if (call->kind == CAKE__REMOTE_COPY)
+        write_copy(txn, call->key, call->args, result);
+    else if (cake__key_read_decode(&args, &watch))
+        cake__put_u8(result, cake__runner_is_watch_broken(runner, &watch));
+    else
+        cake__txn_fail(txn, CAKE_EPARSE);
+}
+
+/* A script that has begun to write on the host must not fail halfway, so a full shard rejects all calls or none. */
+void cake__remote_calls_run(cake__runner_t *runner, cake_slice_t calls)
+{
+    cake__txn_t *txn = &runner->context.txn;
+    cake__buf_t *out = &runner->session.out, result = {.alloc = out->alloc, .max = out->max};
+    const uint64_t bytes_max = runner->direct.is_full ? cake__dataset_bytes(runner->direct.dataset) : UINT64_MAX;
+    cake__reader_t reader = cake__reader(calls.data, calls.len);
+    runner->direct.is_full = false;
+    cake__put_u8(out, '+');
+    for (cake__remote_call_t call; txn->err == 0 && out->err == 0 && cake__remote_call_read(&reader, &call);) {
+        run_call(runner, &call, &result);
+        cake__put_string(out, cake__buf_slice(&result));
+        out->err = out->err != 0 ? out->err : result.err;
+        cake__buf_clear(&result);
+    }
+    cake__txn_fail(txn, reader.err);
+    cake__buf_free(&result);
+    if (txn->err == 0 && out->err == 0 && cake__dataset_bytes(runner->direct.dataset) > bytes_max) {
+        cake__buf_clear(out);
+        cake__reply_error(&(cake__reply_t){out, 2}, CAKE__OVER_MAXMEMORY);
+    }
+}

@@ -1,0 +1,543 @@
+/* hosted.c runs a command, script or transaction that cannot be divided by its keys (formats/transcript.h).
+ *
+ *      host: RUN ──▶ report ──▶ owners: probe ───▶ host: RUN ────▶ owners: VALIDATE ──▶ reply
+ *                      ▲   └──▶ owners: PREPARE ─▶ host: DECIDE ─▶ owners: COMMIT   ──▶ reply
+ *                      └─────────────────────────────┘ The run differs from its transcript.
+ *
+ * A *probe* returns the results of the calls, and neither locks nor logs anything. The transaction never waits while it
+ * holds locks, so it cannot deadlock. Reservations (leader/reservations.h) keep its keys unchanged between the rounds,
+ * and keep it from starving. */
+#include <inttypes.h>
+
+#include "group/group.h"
+#include "resp/modes/consistent/routing/coordinator.h"
+#include "resp/modes/consistent/routing/roaming.h"
+#include "resp/protocol/reply_reader.h"
+#include "store/frontend.h"
+
+#define WASTED_PREPARES  2u   /* After so many prepares that did not match, only a matching run is prepared. */
+#define OPTIMISTIC_READS 2u   /* After so many failed validations, a read reserves its keys. */
+#define LOCKING_READS    4u   /* After so many failed validations, a read locks its keys. */
+#define PATIENT_ROUNDS   8u   /* In this round, a script moves to the shard that gets most of its commands. */
+#define BUNDLE_ROUNDS    32u  /* A bundle gives up after this many rounds. */
+#define LONG_ROUNDS      100u /* A timeout after this many rounds is due to the script, and not to a shard. */
+#define RESERVED_MS      100u /* A reservation lasts this long, plus several times the latest round. */
+
+static void run_host(cake__routing_t *route, cake__shard_verb_t verb);
+
+static uint64_t now_ns(const cake__routing_t *route)
+{
+    return cake__now_ns(route->consistent->store->env);
+}
+
+static bool is_bundle(const cake__routing_t *route)
+{
+    return (route->limits & CAKE__BUNDLE) != 0;
+}
+
+/* ---- Reservations ------------------------------------------------------------------------------------------------ */
+
+static void note_reservation(cake__hosting_t *hosting, uint16_t shard)
+{
+    for (cake__reader_t shards = cake__reader(hosting->reserved.data, hosting->reserved.len);
+         cake__reader_left(&shards) > 0;) {
+        if (cake__get_u16(&shards) == shard)
+            return;
+    }
+    cake__put_u16(&hosting->reserved, shard);
+}
+
+static bool has_part(const cake__routing_t *route, uint16_t shard)
+{
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        if (part->shard == shard)
+            return true;
+    }
+    return false;
+}
+
+void cake__hosted_release(cake__routing_t *route, bool skips_parts)
+{
+    cake__buf_t *reserved = &route->hosting.reserved;
+    for (cake__reader_t shards = cake__reader(reserved->data, reserved->len); cake__reader_left(&shards) > 0;) {
+        const uint16_t shard = cake__get_u16(&shards);
+        if (!skips_parts || !has_part(route, shard))
+            (void)cake__shard_call(cake__shards_find(route->consistent, shard),
+                                   &(cake__envelope_t){CAKE__VERB_ABORT, .route = route->ticket}, NULL, NULL);
+    }
+    cake__buf_clear(reserved);
+}
+
+static void ask_for_reservation(cake__route_part_t *part)
+{
+    part->envelope.flags |= CAKE__RESERVES;
+    note_reservation(&part->route->hosting, part->shard);
+}
+
+/* ---- Obstacles --------------------------------------------------------------------------------------------------- */
+
+/* The transcript may be outdated from now on, so the host uses it only for its guesses. */
+static void distrust_transcript(cake__hosting_t *hosting)
+{
+    if (hosting->transcript.err != 0)
+        cake__buf_free(&hosting->transcript);
+    if (hosting->transcript.len > 0)
+        hosting->transcript.data[sizeof(uint32_t)] = false;
+}
+
+/* A transaction that has waited long keeps its reservations, so it gathers its keys one by one. */
+static void retry(cake__routing_t *route, const cake__route_part_t *obstacle)
+{
+    const bool is_locked = obstacle->refusal == CAKE__REFUSED_LOCKED;
+    const bool is_queued = is_locked && cake__route_queue(route, obstacle->verdict.key_hash);
+    cake__coordinator_abort(route);
+    if (!is_locked || is_queued || now_ns(route) - route->start_ns < CAKE__PREEMPTING_MS * CAKE_NS_PER_MS)
+        cake__hosted_release(route, false);
+    distrust_transcript(&route->hosting);
+    route->hosting.has_moved &= is_locked; /* The new host may have lost its buckets or its leader. */
+    cake__coordinator_retry(route, obstacle);
+}
+
+static void restart(cake__routing_t *route)
+{
+    cake__coordinator_abort(route);
+    cake__hosted_release(route, false);
+    distrust_transcript(&route->hosting);
+    cake__coordinator_start(route);
+}
+
+/* Guessed calls may never happen, so they must not fail the transaction. Returns whether it starts again without them. */
+static bool avoids_guesses(cake__routing_t *route, const cake__route_part_t *failed)
+{
+    cake__hosting_t *hosting = &route->hosting;
+    if (!failed->has_guesses)
+        return false;
+    hosting->avoided = failed->shard;
+    hosting->avoidances++;
+    restart(route);
+    return true;
+}
+
+static void answer_with_error(cake__routing_t *route, cake_slice_t error)
+{
+    cake__coordinator_abort(route);
+    cake__hosted_release(route, false);
+    cake__item_result_encode(&(cake__item_result_t){.db = route->item.db}, &route->outcome);
+    cake__put_string(&route->outcome, error);
+    cake__route_answer(route, 0);
+}
+
+/* Returns false if the transaction has failed instead. */
+static bool has_time_left(cake__routing_t *route)
+{
+    const uint64_t timeout_ms = route->consistent->groups->options.timeout_ms;
+    const unsigned rounds = route->hosting.rounds;
+    if (is_bundle(route) && rounds >= BUNDLE_ROUNDS) {
+        cake__coordinator_fail(route, route->decider, CAKE_EBUSY);
+        return false;
+    }
+    if (now_ns(route) - route->start_ns < timeout_ms * CAKE_NS_PER_MS)
+        return true;
+    if (rounds < LONG_ROUNDS) {
+        cake__coordinator_fail(route, route->decider, CAKE_ENOTENOUGHNODES);
+        return false;
+    }
+    char text[256];
+    const int len = snprintf(text, sizeof text,
+                             "-ERR the script has waited %u times for a reply from another shard, and has not finished "
+                             "within %" PRIu64 " ms; nothing was written. Divide the work, or give the keys the same "
+                             "hash tag\r\n",
+                             rounds, timeout_ms);
+    answer_with_error(route, cake__slice(text, (size_t)len));
+    return false;
+}
+
+/* ---- The owners -------------------------------------------------------------------------------------------------- */
+
+static cake__reader_t read_calls(const cake__hosting_t *hosting)
+{
+    return cake__reader(hosting->report.calls.data, hosting->report.calls.len);
+}
+
+static bool is_avoided(const cake__hosting_t *hosting, const cake__remote_call_t *call, uint16_t owner)
+{
+    return hosting->avoidances > 1 ||
+           (hosting->avoidances == 1 && (owner == hosting->avoided || call->kind == CAKE__REMOTE_DATABASE));
+}
+
+/* Adds the parts, and records the owner of each call in the trail. The calls end before a guess that is avoided. */
+static void find_owners(cake__routing_t *route)
+{
+    cake__hosting_t *hosting = &route->hosting;
+    cake__host_report_t *report = &hosting->report;
+    cake__reader_t calls = read_calls(hosting);
+    uint32_t covered_dbs = 0;
+    size_t len = 0;
+    for (cake__remote_call_t call; cake__remote_call_read(&calls, &call);
+         len = report->calls.len - cake__reader_left(&calls)) {
+        const bool is_global = call.kind == CAKE__REMOTE_DATABASE;
+        const uint16_t owner = is_global ? CAKE__HOME : cake__route_owner(route, call.db, call.key);
+        if (len >= report->certain_len && is_avoided(hosting, &call, owner)) {
+            report->calls.len = len;
+            report->is_doubtful = true;
+            break;
+        }
+        cake__put_u16(&route->trail, owner);
+        if (is_global)
+            covered_dbs |= 1u << call.db | (call.key.len > 0 ? atomic_load(&route->consistent->sharding.dbs) : 0);
+        if (!is_global || call.key.len > 0)
+            (void)cake__route_part(route, owner);
+        if (!is_global && owner == hosting->host)
+            hosting->misplaced = call;
+    }
+    route->err = route->err != 0 ? route->err : calls.err;
+    hosting->locks_shards = covered_dbs != 0;
+    if (covered_dbs != 0)
+        cake__route_cover(route, covered_dbs);
+}
+
+static void add_call(cake__route_part_t *part, const cake__remote_call_t *call, bool is_guess)
+{
+    cake__put_string(&part->body, call->bytes);
+    part->has_guesses |= is_guess;
+    part->count++;
+}
+
+static void divide_calls(cake__routing_t *route)
+{
+    const cake__host_report_t *report = &route->hosting.report;
+    find_owners(route);
+    cake__reader_t calls = read_calls(&route->hosting), owners = cake__reader(route->trail.data, route->trail.len);
+    for (cake__remote_call_t call; route->err == 0 && route->trail.err == 0 && cake__remote_call_read(&calls, &call);) {
+        const uint16_t owner = cake__get_u16(&owners);
+        const bool is_guess = report->calls.len - cake__reader_left(&calls) > report->certain_len;
+        if (call.kind != CAKE__REMOTE_DATABASE) {
+            add_call(cake__route_part(route, owner), &call, is_guess);
+            continue;
+        }
+        CAKE__PARTS_FOR_EACH(part, route)
+        add_call(part, &call, is_guess);
+    }
+    cake__buf_free(&route->decider->body);
+}
+
+/* The transcript begins with its length, as in the data of the envelope. */
+static void write_transcript(cake__routing_t *route)
+{
+    cake__buf_t *transcript = &route->hosting.transcript, listings = {.alloc = transcript->alloc};
+    cake__reader_t calls = read_calls(&route->hosting), owners = cake__reader(route->trail.data, route->trail.len);
+    cake__buf_clear(transcript);
+    cake__put_u32(transcript, 0);
+    cake__put_u8(transcript, true);
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        const cake_slice_t reply = cake__part_reply(part);
+        part->replies = cake__reader(reply.data, reply.len);
+        (void)cake__get_u8(&part->replies);
+    }
+    for (cake__remote_call_t call; cake__remote_call_read(&calls, &call);) {
+        const uint16_t owner = cake__get_u16(&owners);
+        cake__put_string(transcript, call.bytes);
+        if (call.kind != CAKE__REMOTE_DATABASE) {
+            cake__put_string(transcript, cake__get_string(&cake__route_part(route, owner)->replies, SIZE_MAX));
+            continue;
+        }
+        CAKE__PARTS_FOR_EACH(part, route)
+        {
+            const cake_slice_t listing = cake__get_string(&part->replies, SIZE_MAX);
+            cake__put_bytes(&listings, listing.data, listing.len);
+        }
+        cake__put_string(transcript, cake__buf_slice(&listings));
+        transcript->err = transcript->err != 0 ? transcript->err : listings.err;
+        cake__buf_free(&listings);
+    }
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        if (part != route->decider && !cake__reader_done(&part->replies))
+            transcript->err = CAKE_EPARSE;
+    }
+    if (transcript->err == 0)
+        cake__store_le(transcript->data, transcript->len - sizeof(uint32_t), sizeof(uint32_t));
+}
+
+static void send_transcript(cake__routing_t *route)
+{
+    const int err = route->hosting.transcript.err;
+    if (err == CAKE_ETOOBIG)
+        answer_with_error(route,
+                          cake__slice_str("-ERR the command, script or transaction reads more than 128 MiB from "
+                                          "other shards; nothing was written. Give the keys the same hash tag\r\n"));
+    else if (err != 0)
+        cake__coordinator_fail(route, route->decider, err);
+    else
+        run_host(route, route->hosting.is_prepared ? CAKE__VERB_DECIDE : CAKE__VERB_RUN);
+}
+
+static cake__route_part_t *find_veto(const cake__routing_t *route)
+{
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        const bool has_run = part->refusal == CAKE__ACCEPTED || part->refusal == CAKE__REFUSED_VETOED;
+        if (part != route->decider && part->err == 0 && has_run && cake__reply_is_error(cake__part_reply(part)))
+            return part;
+    }
+    return NULL;
+}
+
+static void end_calls(cake__routing_t *route)
+{
+    const cake__route_part_t *obstacle = cake__coordinator_review(route), *veto = find_veto(route);
+    const cake__route_part_t *failed = obstacle != NULL && obstacle->err != 0 ? obstacle : veto;
+    if (failed != NULL && avoids_guesses(route, failed))
+        return;
+    if (failed != NULL && failed->err != 0)
+        cake__coordinator_fail(route, failed, failed->err == CAKE_EUNCERTAIN ? CAKE_ENOTENOUGHNODES : failed->err);
+    else if (failed != NULL && cake__part_reply(failed).len == 0)
+        cake__coordinator_fail(route, failed, CAKE_ENOMEM);
+    else if (failed != NULL)
+        answer_with_error(route, cake__part_reply(failed));
+    else if (obstacle != NULL)
+        retry(route, obstacle);
+    else
+        cake__route_compute(route, write_transcript, send_transcript);
+}
+
+/* A prepare costs a sync, which is wasted if the next run differs. */
+static bool is_worth_preparing(const cake__hosting_t *hosting)
+{
+    const cake__host_report_t *report = &hosting->report;
+    if (report->is_doubtful || (!report->has_writes && hosting->conflicts < LOCKING_READS))
+        return false;
+    return report->has_matched || hosting->locks_shards || hosting->wasted_prepares < WASTED_PREPARES;
+}
+
+static void send_calls(cake__routing_t *route)
+{
+    cake__hosting_t *hosting = &route->hosting;
+    const cake__item_t *item = &route->item;
+    hosting->is_prepared = is_worth_preparing(hosting);
+    if (hosting->is_prepared)
+        cake__coordinator_begin_commit(route);
+    route->step = end_calls;
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        if (part == route->decider)
+            continue;
+        part->item = (cake__item_t){CAKE__ITEM_CALLS,       .db = item->db,
+                                    .protocol = 2,          .keeps_idle_times = item->keeps_idle_times,
+                                    .author = item->author, .user = item->user};
+        part->envelope.patience_ms = hosting->reserved_ms;
+        if (hosting->report.has_writes || hosting->conflicts >= OPTIMISTIC_READS || hosting->rounds >= PATIENT_ROUNDS)
+            ask_for_reservation(part);
+        if (hosting->is_prepared && hosting->locks_shards)
+            part->envelope.flags |= CAKE__LOCKS_ALL;
+        if (hosting->is_prepared)
+            cake__coordinator_vote(part, CAKE__VERB_PREPARE, cake__slice(NULL, 0));
+        else
+            cake__part_send(part);
+    }
+}
+
+static void end_map_request(cake__routing_t *route)
+{
+    const cake__route_part_t *host = route->decider;
+    (void)cake__coordinator_review(route);
+    if (host->err != 0)
+        cake__coordinator_fail(route, host, host->err == CAKE_EUNCERTAIN ? CAKE_ENOTENOUGHNODES : host->err);
+    else
+        retry(route, host);
+}
+
+/* The host has given a bucket away, and this node has not heard of that. The refusal has the host's maps. */
+static void request_maps(cake__routing_t *route, const cake__remote_call_t *call)
+{
+    cake__bucket_set_t buckets = {{0}};
+    cake__bucket_set_add(&buckets, cake__bucket_of(call->key));
+    route->step = end_map_request;
+    cake__part_signal(
+        route->decider,
+        &(cake__envelope_t){CAKE__VERB_RUN, .dbs = 1u << call->db, .sets = cake__slice(&buckets, sizeof buckets)},
+        &(cake__item_t){CAKE__ITEM_COMMANDS, .db = route->item.db, .protocol = 2});
+}
+
+/* A script may declare no keys, or other keys than those that it uses most. A run without writes may have ended early
+ * because of a guess. Returns whether the script starts again on another shard. */
+static bool moves_host(cake__routing_t *route)
+{
+    cake__hosting_t *hosting = &route->hosting;
+    const cake__host_report_t *report = &hosting->report;
+    const bool is_idle = report->local_uses == 0 && (report->has_writes || hosting->host == CAKE__HOME);
+    const cake__route_part_t *busiest = route->decider;
+    if (route->changes_catalog || (hosting->rounds != PATIENT_ROUNDS && (hosting->has_moved || !is_idle)))
+        return false;
+    CAKE__PARTS_FOR_EACH(part, route)
+    busiest = part->count > busiest->count ? part : busiest;
+    if (busiest == route->decider || busiest->count <= report->local_uses)
+        return false;
+    hosting->host = busiest->shard;
+    hosting->has_moved = true;
+    restart(route);
+    return true;
+}
+
+static void start_calls(cake__routing_t *route)
+{
+    if (route->err != 0 || route->trail.err != 0) {
+        cake__coordinator_fail(route, NULL, route->err != 0 ? route->err : route->trail.err);
+        return;
+    }
+    const cake__route_part_t *leaderless = cake__coordinator_find_leaderless(route);
+    if (route->hosting.misplaced.bytes.len > 0)
+        request_maps(route, &route->hosting.misplaced);
+    else if (leaderless == NULL && !moves_host(route))
+        send_calls(route);
+    else if (leaderless != NULL && !avoids_guesses(route, leaderless))
+        retry(route, leaderless);
+}
+
+/* ---- The host ---------------------------------------------------------------------------------------------------- */
+
+static void take_report(cake__routing_t *route)
+{
+    cake__hosting_t *hosting = &route->hosting;
+    cake__route_part_t *host = route->decider;
+    cake__coordinator_abort(route);
+    cake__buf_free(&hosting->bytes);
+    hosting->bytes = host->bytes;
+    host->bytes = (cake__buf_t){.alloc = hosting->bytes.alloc};
+    hosting->wasted_prepares += host->envelope.verb == CAKE__VERB_DECIDE;
+    hosting->reserved_ms = RESERVED_MS + 4 * (now_ns(route) - hosting->round_ns) / CAKE_NS_PER_MS;
+    hosting->round_ns = now_ns(route);
+    hosting->rounds++;
+    hosting->misplaced.bytes.len = 0;
+    if (!cake__host_report_decode(cake__buf_slice(&hosting->bytes), &hosting->report)) {
+        cake__coordinator_fail(route, host, CAKE_EPARSE);
+        return;
+    }
+    if (hosting->report.has_writes)
+        note_reservation(hosting, host->shard);
+    if (!has_time_left(route))
+        return;
+    if (hosting->report.calls.len == 0) {
+        restart(route);
+        return;
+    }
+    route->clock_ms = hosting->report.clock_ms;
+    route->is_timed = true;
+    cake__route_clear_parts(route);
+    cake__buf_clear(&route->trail);
+    route->decider = cake__route_part(route, hosting->host);
+    cake__route_compute(route, divide_calls, start_calls);
+}
+
+static void end_validation(cake__routing_t *route)
+{
+    const cake__route_part_t *obstacle = cake__coordinator_review(route);
+    route->hosting.conflicts += obstacle != NULL;
+    if (obstacle == NULL) {
+        cake__hosted_release(route, true);
+        cake__coordinator_answer(route);
+    } else if (obstacle->err != 0) {
+        cake__coordinator_fail(route, obstacle,
+                               obstacle->err == CAKE_EUNCERTAIN ? CAKE_ENOTENOUGHNODES : obstacle->err);
+    } else {
+        retry(route, obstacle);
+    }
+}
+
+/* The host has run after all probes. If their keys are still unchanged, the unit has seen the moment of that run. */
+static void validate_probes(cake__routing_t *route)
+{
+    route->step = end_validation;
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        cake__envelope_t envelope = part->envelope;
+        envelope.verb = CAKE__VERB_VALIDATE;
+        envelope.flags &= ~(unsigned)CAKE__RESERVES;
+        envelope.version = part->verdict.version;
+        if (part != route->decider)
+            cake__part_signal(part, &envelope, &part->item);
+    }
+}
+
+static void note_confined_scripts(cake__routing_t *route)
+{
+    const cake__buf_t *scripts = &route->hosting.scripts;
+    if ((route->decider->verdict.notes & CAKE__HAS_ROAMED) != 0 ||
+        cake__reply_is_error(cake__part_reply(route->decider)))
+        return;
+    for (cake__reader_t ids = cake__reader(scripts->data, scripts->len); cake__reader_left(&ids) > 0;)
+        cake__roaming_note(route, cake__get_u64(&ids), false);
+}
+
+/* A command that blocks has no reply yet, and runs again if one of its keys has changed since the probe. */
+static void accept_run(cake__routing_t *route)
+{
+    const cake__route_part_t *host = route->decider;
+    note_confined_scripts(route);
+    if (host->envelope.verb == CAKE__VERB_DECIDE) {
+        cake__hosted_release(route, true);
+        cake__coordinator_commit(route);
+    } else if ((host->verdict.notes & CAKE__HAS_CALLED) != 0 && host->result.wait_ms == 0) {
+        validate_probes(route);
+    } else {
+        cake__hosted_release(route, false);
+        cake__coordinator_answer(route);
+    }
+}
+
+static void end_run(cake__routing_t *route)
+{
+    const cake__route_part_t *host = cake__coordinator_review(route);
+    CAKE_ASSERT(host == NULL || host == route->decider);
+    if (host == NULL) {
+        accept_run(route);
+    } else if (host->err != 0) {
+        cake__coordinator_fail(route, host, host->err);
+    } else if (host->refusal == CAKE__REFUSED_REMOTE) {
+        take_report(route);
+    } else if (host->refusal == CAKE__REFUSED_VETOED) {
+        cake__coordinator_abort(route);
+        cake__hosted_release(route, false);
+        cake__coordinator_answer(route);
+    } else {
+        retry(route, host);
+    }
+}
+
+static void run_host(cake__routing_t *route, cake__shard_verb_t verb)
+{
+    cake__hosting_t *hosting = &route->hosting;
+    cake__route_part_t *host = route->decider;
+    const size_t len = hosting->transcript.len;
+    route->step = end_run;
+    host->item.suits_replica = false;
+    host->envelope.flags |= CAKE__HOSTS;
+    host->envelope.patience_ms = hosting->reserved_ms;
+    if (hosting->conflicts >= OPTIMISTIC_READS || hosting->rounds >= PATIENT_ROUNDS)
+        ask_for_reservation(host);
+    if (verb == CAKE__VERB_DECIDE)
+        cake__coordinator_list_prepared(route, &hosting->transcript);
+    host->envelope.data = cake__buf_slice(&hosting->transcript);
+    if (hosting->transcript.err != 0)
+        cake__coordinator_fail(route, host, hosting->transcript.err);
+    else if (verb == CAKE__VERB_DECIDE)
+        cake__coordinator_vote(host, verb, host->envelope.data);
+    else
+        cake__part_send(host);
+    hosting->transcript.len = len;
+}
+
+/* Each attempt takes its time from the host, whose group checks the clock of its leader. */
+void cake__hosted_start(cake__routing_t *route)
+{
+    cake__hosting_t *hosting = &route->hosting;
+    if (route->ticket == 0)
+        route->ticket = cake__draw_u64(route->consistent->store->env) | 1;
+    route->clock_ms = 0;
+    hosting->transcript.max = 2 * CAKE__REMOTE_BYTES_MAX;
+    hosting->reserved_ms = cake__max_u64(hosting->reserved_ms, RESERVED_MS);
+    hosting->round_ns = now_ns(route);
+    run_host(route, CAKE__VERB_RUN);
+}
