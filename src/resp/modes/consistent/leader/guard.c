@@ -435,8 +435,8 @@ bool cake__guard_admit_command(cake__resp_call_t *call)
         return admit_database_command(call, nesting);
     invocation->unadmitted -= nesting == CAKE__IN_TRANSACTION;
     if (runner->shard_state.host.is_active)
-        cake__host_admit(runner, call);
-    if (call->substitute != NULL)
+        cake__host_admit(runner, call, nesting == CAKE__IN_SCRIPT);
+    if (call->substitute != NULL && cake__has_keys(command))
         note_remote_command(call);
     return true;
 }
@@ -535,8 +535,6 @@ int cake__guard_end_unit(cake__runner_t *runner, bool is_vetoed)
                                        runner->direct.effects.bytes.len == runner->direct.command_start;
     if (invocation->claimant.ticket != 0)
         update_reservations(runner);
-    if (invocation->has_calls && verb != CAKE__VERB_PREPARE && cake__runner_has_written(runner))
-        cake__runner_undo_unit(runner); /* A probe keeps only its deletions of expired keys, and only without writes. */
     invocation->has_voted = verb == CAKE__VERB_VALIDATE && runner->context.txn.err == 0;
     if ((verb != CAKE__VERB_PREPARE && verb != CAKE__VERB_DECIDE) || runner->context.txn.err != 0) {
         const int err = cake__runner_end_unit(runner);

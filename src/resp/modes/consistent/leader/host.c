@@ -152,14 +152,18 @@ static void guess_reply(cake__resp_call_t *call)
     host->is_guessing = false;
 }
 
-static void run_on_owner(cake__resp_call_t *call)
+static void run_on_owner_of(cake__resp_call_t *call, cake_slice_t key)
 {
-    const cake_slice_t reply = cake__host_call_owner(call->txn, call->argv[cake__next_key(call, 0)], call->argv,
-                                                     call->argc, call->reply.version);
+    const cake_slice_t reply = cake__host_call_owner(call->txn, key, call->argv, call->argc, call->reply.version);
     if (reply.len == 0)
         guess_reply(call);
     else
         cake__put_bytes(call->reply.out, reply.data, reply.len);
+}
+
+static void run_on_owner(cake__resp_call_t *call)
+{
+    run_on_owner_of(call, call->argv[cake__next_key(call, 0)]);
 }
 
 static void run_on_all_shards(cake__resp_call_t *call)
@@ -217,11 +221,25 @@ static bool is_of_one_foreign_bucket(const cake__runner_t *runner, const cake__r
     return true;
 }
 
-void cake__host_admit(cake__runner_t *runner, cake__resp_call_t *call)
+/* The messages of a script keep their order with the other messages and events of its slot. */
+static void publish_on_owner(cake__resp_call_t *call)
 {
+    run_on_owner_of(call, host_of(cake__runner_of(call))->script_key);
+}
+
+void cake__host_admit(cake__runner_t *runner, cake__resp_call_t *call, bool is_in_script)
+{
+    cake__host_run_t *host = host_of(runner);
     begin_command(runner, call);
+    if (!is_in_script) {
+        const size_t at = cake__runs_scripts(call->command) ? cake__next_key(call, 0) : 0;
+        host->script_key = at == 0 ? cake__slice(NULL, 0) : call->argv[at];
+    }
     if (is_of_one_foreign_bucket(runner, call))
         call->substitute = run_on_owner;
+    else if (call->command->role == ROLE_PUBLISH && host->script_key.data != NULL &&
+             !cake__shard_state_owns(&runner->shard_state, runner->direct.db, cake__bucket_of(host->script_key)))
+        call->substitute = publish_on_owner;
 }
 
 /* The client's node assigns the buckets to the shards only after it has seen the call. */

@@ -37,6 +37,7 @@ typedef struct cake__host_run {
     struct cake__prediction *predictions; /* These are the unmatched calls, whose results are the best guesses. */
     cake__map_t predictions_by_call;
 
+    cake_slice_t script_key;          /* The current script declares this key first, unless the data is NULL. */
     const cake__resp_call_t *command; /* This command is running, unless the pointer is NULL. */
     bool has_local_use;               /* That command has used a key of the host. */
     cake_slice_t only_overwritten;    /* That command needs no old value of this key. */
@@ -56,7 +57,7 @@ void cake__host_init(cake__host_run_t *host, const cake_alloc_t *alloc);
 void cake__host_free(cake__host_run_t *host);
 void cake__host_begin_unit(struct cake__runner *runner);
 /* Prepares a command, and substitutes a call for it if possible. */
-void cake__host_admit(struct cake__runner *runner, cake__resp_call_t *call);
+void cake__host_admit(struct cake__runner *runner, cake__resp_call_t *call, bool is_in_script);
 /* Does the same for a command on a whole sharded database. Returns whether the run has the results of the others. */
 bool cake__host_admit_database(struct cake__runner *runner, cake__resp_call_t *call);
 /* Returns whether a watched key of another shard has changed. */

@@ -102,7 +102,8 @@ static void apply_write(cake__runner_t *runner, const cake__remote_call_t *call,
 
 /* ---- Commands ---------------------------------------------------------------------------------------------------- */
 
-static void run_command(cake__runner_t *runner, cake_slice_t args, cake__buf_t *reply)
+/* Returns whether the command may write or publish. */
+static bool run_command(cake__runner_t *runner, cake_slice_t args, cake__buf_t *reply)
 {
     cake__session_t *session = &runner->session;
     cake__resp_request_t *request = &session->request;
@@ -114,7 +115,7 @@ static void run_command(cake__runner_t *runner, cake_slice_t args, cake__buf_t *
         cake__resp_free(request);
         *request = (cake__resp_request_t){.alloc = runner->context.alloc};
         cake__txn_fail(&runner->context.txn, err == CAKE_ENOMEM ? err : CAKE_EPARSE);
-        return;
+        return false;
     }
     cake__resp_call_t call = cake__call_of(session, request->argv, request->argc);
     call.reply = (cake__reply_t){reply, protocol == 3 ? 3 : 2};
@@ -124,40 +125,45 @@ static void run_command(cake__runner_t *runner, cake_slice_t args, cake__buf_t *
         call.command->run(&call);
     cake__listing_drop(&session->caller.listing);
     cake__txn_release(call.txn);
+    return call.command != NULL && cake__may_write(call.command);
 }
 
 static void run_on_database(cake__runner_t *runner, cake_slice_t args, cake__buf_t *result)
 {
     cake__buf_t reply = {.alloc = result->alloc, .max = result->max};
-    run_command(runner, args, &reply);
+    (void)run_command(runner, args, &reply);
     cake__listings_add(result, runner->direct.dataset->dbs[runner->direct.db]->objects.seed, cake__buf_slice(&reply));
     result->err = result->err != 0 ? result->err : reply.err;
     cake__buf_free(&reply);
 }
 
-static void run_call(cake__runner_t *runner, const cake__remote_call_t *call, cake__buf_t *result)
+/* Returns whether the host counts the call as a write, and thus never accepts its result from a probe. */
+static bool run_call(cake__runner_t *runner, const cake__remote_call_t *call, cake__buf_t *result)
 {
     cake__txn_t *txn = &runner->context.txn;
     cake__reader_t args = cake__reader(call->args.data, call->args.len);
     cake__key_read_t watch;
     runner->direct.db = runner->session.state.db = call->db;
     cake__direct_begin_command(&runner->direct);
+    if (call->kind != CAKE__REMOTE_DATABASE)
+        (void)cake__direct_peek(txn, call->key);
     if (!runner->context.dbs[call->db].exists)
         cake__txn_refuse(txn, "a database is not consistent on the leader of a shard; nothing was written");
     else if (call->kind == CAKE__REMOTE_COMMAND)
-        run_command(runner, call->args, result);
+        return run_command(runner, call->args, result);
     else if (call->kind == CAKE__REMOTE_DATABASE)
         run_on_database(runner, call->args, result);
     else if (call->kind == CAKE__REMOTE_WRITE)
         apply_write(runner, call, result);
     else if (runner->shard_state.invocation.envelope.verb == CAKE__VERB_VALIDATE)
-        (void)cake__direct_peek(txn, call->key);
+        return false;
     else if (call->kind == CAKE__REMOTE_COPY)
         write_copy(txn, call->key, call->args, result);
     else if (cake__key_read_decode(&args, &watch))
         cake__put_u8(result, cake__runner_is_watch_broken(runner, &watch));
     else
         cake__txn_fail(txn, CAKE_EPARSE);
+    return call->kind == CAKE__REMOTE_DATABASE || call->kind == CAKE__REMOTE_WRITE;
 }
 
 /* A script that has begun to write on the host must not fail halfway, so a full shard rejects all calls or none. */
@@ -167,10 +173,11 @@ void cake__remote_calls_run(cake__runner_t *runner, cake_slice_t calls)
     cake__buf_t *out = &runner->session.out, result = {.alloc = out->alloc, .max = out->max};
     const uint64_t bytes_max = runner->direct.is_full ? cake__dataset_bytes(runner->direct.dataset) : UINT64_MAX;
     cake__reader_t reader = cake__reader(calls.data, calls.len);
+    bool has_writes = false;
     runner->direct.is_full = false;
     cake__put_u8(out, '+');
     for (cake__remote_call_t call; txn->err == 0 && out->err == 0 && cake__remote_call_read(&reader, &call);) {
-        run_call(runner, &call, &result);
+        has_writes |= run_call(runner, &call, &result);
         cake__put_string(out, cake__buf_slice(&result));
         out->err = out->err != 0 ? out->err : result.err;
         cake__buf_clear(&result);
@@ -181,4 +188,7 @@ void cake__remote_calls_run(cake__runner_t *runner, cake_slice_t calls)
         cake__buf_clear(out);
         cake__reply_error(&(cake__reply_t){out, 2}, CAKE__OVER_MAXMEMORY);
     }
+    /* A probe that only reads keeps its deletions of expired keys, because its results may reach the client. */
+    if (has_writes && runner->shard_state.invocation.envelope.verb != CAKE__VERB_PREPARE)
+        cake__runner_undo_unit(runner);
 }

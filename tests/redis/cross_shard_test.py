@@ -1,0 +1,138 @@
+"""Compares a sharded database with an unsharded one on real processes. The simulator covers the faults."""
+import pathlib
+import random
+import sys
+
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
+from processes import main, wait_for
+from support.consistent import REDIS
+from support.redis_client import Client
+
+FLAGS = (*REDIS, "--redis-db", "0=consistent,sharded", "--redis-db", "1=consistent", "--redis-events", "KA")
+ROUNDS = 1500
+# A letter in braces stands for a random key of that type, {K} for any key, and {n} and {m} for small numbers.
+FILLERS = ["SET {s} v{n}", "RPUSH {l} a{n} b{n} {n}", "SADD {t} {n} {m} x{n}", "ZADD {z} {n} {m} {m} x{n}",
+           "HSET {h} f {n}", "PFADD {p} {n} {m}", "XADD {x} {i}-1 f {n}", "XGROUP CREATE {x} g 0 MKSTREAM",
+           "GEOADD {g} 1{n} 5{m} m{n}", "PEXPIREAT {K} 400000000000{n}", "DEL {K}"]
+CROSSING = [
+    "LMOVE {l} {l} LEFT RIGHT", "RPOPLPUSH {l} {K}", "BLMOVE {l} {l} RIGHT LEFT 0.001", "BLPOP {l} {l} {K} 0.001",
+    "LMPOP 3 {l} {l} {l} RIGHT COUNT 2", "ZMPOP 2 {z} {z} MAX COUNT 2", "BZPOPMIN {z} {z} 0.001", "SMOVE {t} {t} {n}",
+    "SINTER {t} {t}", "SINTERCARD 3 {t} {t} {t}", "SDIFFSTORE {t} {t} {t}", "SUNIONSTORE {K} {t} {t}",
+    "ZUNIONSTORE {z} 2 {z} {t} WEIGHTS 2 3", "ZINTER 2 {z} {z} WITHSCORES", "ZDIFFSTORE {z} 2 {z} {z}",
+    "ZRANGESTORE {z} {z} 0 2", "BITOP XOR {s} {s} {s}", "LCS {s} {s}", "PFMERGE {p} {p} {p}", "PFCOUNT {p} {p}",
+    "GEOSEARCHSTORE {g} {g} FROMLONLAT 15 55 BYRADIUS 500 km", "SORT {l} ALPHA BY s* GET s* GET h*->f STORE {l}",
+    "SORT_RO {t} ALPHA GET s*", "RENAME {K} {K}", "RENAMENX {K} {K}", "COPY {K} {K} REPLACE", "MGET {K} {K} {K}",
+    "MSET {s} {n} {s} {m}", "MSETNX {s} {n} {K} {m}", "EXISTS {K} {K}", "UNLINK {K} {K}", "DBSIZE",
+    "XREAD COUNT 2 STREAMS {x} {x} 0 {n}", "XREADGROUP GROUP g c{n} COUNT 2 STREAMS {x} {x} > >",
+    "XREADGROUP GROUP g c{n} STREAMS {x} {x} 0 >"]
+# The script runs the commands in its arguments, and then follows a key that it computes from a reply.
+SCRIPT = """local replies = {}
+for i, line in ipairs(ARGV) do
+    local words = {}
+    for word in line:gmatch('%S+') do words[#words + 1] = word end
+    replies[i] = redis.pcall(unpack(words))
+end
+replies[#ARGV + 1] = redis.call('INCR', 'count' .. redis.call('INCR', 'turn') % 5)
+return replies"""
+READERS = {b"string": ["GET"], b"list": ["LRANGE", 0, -1], b"set": ["SMEMBERS"], b"hash": ["HGETALL"],
+           b"zset": ["ZRANGE", 0, -1, "WITHSCORES"], b"stream": ["XRANGE", "-", "+"]}
+
+
+def pipeline(client, commands):
+    for command in commands:
+        client.send(*command)
+    client.file.flush()
+    return [client.read() for _ in commands]
+
+
+def start_cluster(cluster):
+    def is_spread(node):
+        shards = node.ask("GET", "/cluster/shards").json()["shards"]
+        return sum(shard["buckets"] > 300 and bool(shard["leader"]) for shard in shards[1:]) == 3
+    nodes = [cluster.add(*FLAGS) for _ in range(3)]
+    wait_for("the shards", lambda: all(map(is_spread, nodes)))
+    return nodes
+
+
+def open_clients(node):
+    sharded, plain = Client(node), Client(node)
+    assert plain("SELECT", 1) == b"OK"
+    return sharded, plain
+
+
+class Draws(dict):
+    def __init__(self, seed):
+        super().__init__()
+        self.random, self.count = random.Random(seed), 0
+
+    def __missing__(self, name):
+        self.count += 1
+        if name in "nmi":
+            return self.count if name == "i" else self.random.randrange(6)
+        return (self.random.choice("sltzh") if name == "K" else name) + str(self.random.randrange(5))
+
+    def command(self):
+        return self.random.choice(self.random.choice([FILLERS, CROSSING])).format_map(self)
+
+    def script(self):
+        keys = [self["K"] for _ in range(self.random.randrange(3))]
+        return ["EVAL", SCRIPT, len(keys), *keys, *(self.command() for _ in range(self.random.randrange(1, 5)))]
+
+    def unit(self):
+        kind = self.random.randrange(4)
+        if kind == 0:
+            return [["MULTI"], self.command().split(), self.script(), self.command().split(), ["EXEC"]]
+        return [self.script() if kind == 1 else self.command().split()]
+
+
+def dump_database(client):
+    keys = sorted(client("KEYS", "*"))
+    readers = [READERS[client("TYPE", key)] for key in keys]
+    return [(key, client(reader[0], key, *reader[1:]), client("PEXPIRETIME", key)) for key, reader in zip(keys, readers)]
+
+
+def read_events(listener, publisher):
+    """Returns the events of each database and key. The keyspace channels of all slots get a last message."""
+    keys = [f"{kind}{number}" for kind in "sltzhpxg" for number in range(5)]
+    for key in keys:
+        assert publisher("EVAL", "return redis.call('PUBLISH', '__keyspace@9__:' .. KEYS[1], '')", 1, key) == 1
+    assert pipeline(publisher, [("SELECT", 1), ("PUBLISH", "__keyspace@9__:", "")])[1] == 1
+    events = {b"0": {}, b"1": {}, b"9": {}}
+    while len(events[b"9"]) <= len(keys):
+        _, _, channel, event = listener.read()
+        events[channel[11:12]].setdefault(channel[15:], []).append(event)
+    return [{key: found.get(key.encode()) for key in keys} for found in (events[b"0"], events[b"1"])]
+
+
+def test_random_commands_have_the_results_of_an_unsharded_database(cluster):
+    nodes, draws = start_cluster(cluster), Draws(1)
+    pairs, listener = [open_clients(node) for node in nodes], Client(nodes[0])
+    assert listener("PSUBSCRIBE", "__keyspace@*")
+    for number in range(ROUNDS):
+        sharded, plain = pairs[number % len(pairs)]
+        commands = [command for _ in range(6 if number % 10 == 0 else 1) for command in draws.unit()]
+        found, expected = str(pipeline(sharded, commands)), str(pipeline(plain, commands))
+        assert found == expected, ([[word for word in words if word != SCRIPT] for words in commands], found, expected)
+    assert dump_database(pairs[0][0]) == dump_database(pairs[0][1])
+    found, expected = read_events(listener, pairs[0][0])
+    assert found == expected, [(key, found[key], expected[key]) for key in found if found[key] != expected[key]][:1]
+
+
+def test_scripts_cover_databases_and_stay_within_their_limits(cluster):
+    client, plain = open_clients(start_cluster(cluster)[0])
+    assert client("EVAL", "for i = 1, 20000 do redis.call('SET', 'k' .. i, i) end return redis.call('DBSIZE')", 0) == 20000
+    scan = """local cursor, count = '0', 0
+              repeat local page = redis.call('SCAN', cursor, 'COUNT', 1000) cursor, count = page[1], count + #page[2]
+              until cursor == '0' return {count, #redis.call('KEYS', 'k1999*'), #redis.call('RANDOMKEY') > 1}"""
+    assert client("EVAL", scan, 0) == [20000, 11, 1]
+    error = str(client("EVAL", "for i = 1, 1000000 do redis.call('SET', 'k' .. i, 0) end", 0))
+    assert "more than 100000 times" in error and client("MGET", "k1", "k2", "k3") == [b"1", b"2", b"3"], error
+    assert plain("EVAL", "redis.call('SELECT', 0) return redis.call('MGET', 'k1', 'k2', 'k3')", 0) == [b"1", b"2", b"3"]
+    assert pipeline(client, [("MULTI",), ("MOVE", "k1", 1), ("FLUSHDB",), ("SET", "k2", 0), ("DBSIZE",), ("EXEC",)])[-1] == [
+        1, b"OK", b"OK", 1]
+    assert plain("GET", "k1") == b"1"
+    assert client("EVAL", "redis.call('FLUSHALL') return redis.call('DBSIZE')", 1, "k2") == 0 == plain("DBSIZE")
+
+
+if __name__ == "__main__":
+    sys.exit(main(globals()))
