@@ -30,7 +30,7 @@ SHAPES = {
         *each("GETRANGE SUBSTR", "k {half} {half}"), "SETRANGE k {half} x{i}", "SETNX k v", "MSETNX k v", "!MSET k v",
         *each("!SETEX !PSETEX", "k 999999 v"), "DELIFEQ k other", "SET few ab; LCS k few LEN", "GETBIT k {n}",
         "SETBIT k {n}{i} 1", "BITFIELD k INCRBY u8 {n} 1", "BITFIELD_RO k GET u8 {n}", "BITPOS k 1",
-        "BITOP XOR to k few", *WHOLE_KEY]),
+        "BITOP XOR to k few", "!MSETEX 1 k v EX 999999", "DELEX k IFEQ other", "DIGEST k", *WHOLE_KEY]),
     "HyperLogLog": Shape("redis.call('PFADD', k, e)", ["PFADD k new{i}", "PFCOUNT k few", "PFMERGE to k few"]),
     "hash": Shape("redis.call('HSET', k, e, i)", [
         *each("HGET HMGET HEXISTS HSTRLEN HDEL", "k {e}"), *each("HSET HMSET HINCRBY HINCRBYFLOAT", "k {e} 7"),

@@ -37,7 +37,8 @@ TOKEN = "a-token-for-tests-that-is-long-enough"
 ARGUMENTS = {name: arguments for names, arguments in {
     "SET,PUBLISH,SPUBLISH": "own x",
     "KEYS,PSUBSCRIBE": "own*",
-    "DUMP,PFADD,PFCOUNT,PFMERGE": "own",
+    "MSETEX": "1 own x",
+    "DELEX,DIGEST,DUMP,PFADD,PFCOUNT,PFMERGE": "own",
     "MOVE": "own 0",
     "RESTORE": "own 0 x",
     "SWAPDB": "0 0",

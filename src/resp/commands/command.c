@@ -16,9 +16,10 @@ static size_t next_key_of_spec(const cake__command_t *command, const cake__key_s
         return command->find_key(command, argv, argc, after);
     if (spec->search == CAKE__KEYS_BY_COUNT) {
         int64_t count;
-        if (!cake__resp_integer(argv[first++], &count) || count < 0 || (uint64_t)count > argc - first)
+        if (!cake__resp_integer(argv[first++], &count) || count < 0 ||
+            (uint64_t)count > (argc - first) / (size_t)spec->step)
             return 0;
-        end = first + (size_t)count;
+        end = first + (size_t)count * (size_t)spec->step;
     }
     const size_t next = after < first ? first : after + (size_t)spec->step;
     return next < end && next < argc ? next : 0;
@@ -41,7 +42,7 @@ unsigned cake__command_key_flags(const cake__command_t *command, const cake_slic
     while (i + 1 < CAKE__KEY_SPECS_MAX && specs[i + 1].first != 0 && position >= (size_t)specs[i + 1].first)
         i++;
     if ((specs[i].flags & KEY_VARIABLE) != 0 && (cake__command_flags(command, argv, argc) & CMD_IGNORES_VALUE) != 0)
-        return KEY_OW | KEY_UPDATE;
+        return (specs[i].flags & KEY_DELETE) != 0 ? KEY_RM | KEY_DELETE : KEY_OW | KEY_UPDATE;
     return specs[i].flags & ~(unsigned)KEY_VARIABLE;
 }
 

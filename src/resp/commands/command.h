@@ -164,7 +164,7 @@ typedef enum cake__key_flag {
     KEY_INSERT = 1 << 5,   /* The command adds data, and changes no existing data. */
     KEY_UPDATE = 1 << 6,   /* The command changes existing data. */
     KEY_DELETE = 1 << 7,   /* The command deletes data. */
-    KEY_VARIABLE = 1 << 8, /* If the arguments leave CMD_IGNORES_VALUE set, the command only overwrites the key. */
+    KEY_VARIABLE = 1 << 8, /* If the arguments leave CMD_IGNORES_VALUE set, the key is overwritten or deleted. */
 } cake__key_flag_t;
 
 typedef enum cake__key_search { CAKE__KEYS_BY_RANGE, CAKE__KEYS_BY_COUNT, CAKE__KEYS_BY_KEYWORD } cake__key_search_t;
@@ -187,6 +187,8 @@ typedef struct cake__key_spec {
 #define KEY_RANGE(first, last, step, flags) {CAKE__KEYS_BY_RANGE, first, last, step, flags}
 /* The argument at this position is the number of the keys that follow it. */
 #define KEY_COUNT(position, flags)          {CAKE__KEYS_BY_COUNT, position, position, 1, flags}
+/* The argument at this position is the number of the pairs of a key and a value that follow it. */
+#define KEY_PAIRS(position, flags)          {CAKE__KEYS_BY_COUNT, position, position, 2, flags}
 /* One key follows the keyword, or else the first half of all remaining arguments. The row needs find_key. */
 #define KEY_AFTER(keyword, from, flags)     {CAKE__KEYS_BY_KEYWORD, from, from, 1, flags, keyword}
 #define KEYS_AFTER(keyword, from, flags)    {CAKE__KEYS_BY_KEYWORD, from, -1, 1, flags, keyword}

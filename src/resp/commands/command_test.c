@@ -46,6 +46,8 @@ static void each_command_finds_its_keys(void **state)
 {
     static const char *const lines[] = {"get K",
                                         "mset K v K v",
+                                        "msetex 2 K v K v ex 1",
+                                        "msetex 2 a v b",
                                         "blpop K K 0",
                                         "bitop and K K K",
                                         "zunionstore K 2 K K weights 1 2",
@@ -81,6 +83,10 @@ static void options_change_the_flags(void **state)
     assert_int_equal(flags_of("set k v ex 1") & of_set, CMD_BLIND | CMD_IGNORES_VALUE);
     assert_int_equal(flags_of("set k v ex 1 nx") & of_set, CMD_VALIDATED | CMD_IGNORES_VALUE);
     assert_int_equal(flags_of("set k v get") & of_set, CMD_VALIDATED);
+    assert_int_equal(flags_of("msetex 2 k v get nx px 1") & of_set, CMD_BLIND | CMD_IGNORES_VALUE);
+    assert_int_equal(flags_of("msetex 1 k ex xx") & of_set, CMD_VALIDATED | CMD_IGNORES_VALUE);
+    assert_int_equal(flags_of("delex k") & of_set, CMD_BLIND | CMD_IGNORES_VALUE);
+    assert_int_equal(flags_of("delex k ifne v") & of_set, CMD_VALIDATED);
     assert_true((flags_of("expire k 1") & ~flags_of("expire k 1 gt") & CMD_IGNORES_VALUE) != 0);
     assert_true((flags_of("georadius k 0 0 1 m store d") & ~flags_of("georadius k 0 0 1 m asc") & CMD_WRITE) != 0);
     assert_true((flags_of("xread block 0 streams k $") & ~flags_of("xread streams a block 0 0") & CMD_BLOCKING) != 0);
@@ -93,6 +99,9 @@ static void each_key_has_its_own_access(void **state)
     assert_int_equal(key_flags_of("sort a store d", 3), KEY_OW | KEY_UPDATE);
     assert_int_equal(key_flags_of("set k v", 1), KEY_OW | KEY_UPDATE);
     assert_int_equal(key_flags_of("set k v get", 1), KEY_RW | KEY_ACCESS | KEY_UPDATE);
+    assert_int_equal(key_flags_of("msetex 2 j v k v", 4), KEY_OW | KEY_UPDATE);
+    assert_int_equal(key_flags_of("delex k", 1), KEY_RM | KEY_DELETE);
+    assert_int_equal(key_flags_of("delex k ifeq v", 1), KEY_RW | KEY_ACCESS | KEY_DELETE);
     assert_int_equal(key_flags_of("xgroup destroy k g", 2), KEY_RW | KEY_DELETE);
 }
 

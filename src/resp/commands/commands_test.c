@@ -108,6 +108,8 @@ static void what_would_not_merge_is_refused_for_data_and_done_in_a_cache(void **
                                         "SET a 1 GET",
                                         "SETNX a 1",
                                         "MSETNX a 1",
+                                        "MSETEX 1 a 1 NX",
+                                        "DELEX a IFEQ 2",
                                         "GETSET a 1",
                                         "GETDEL a",
                                         "INCRBYFLOAT b 0.5",

@@ -119,6 +119,10 @@ static void to_read_and_to_write_are_two_rights(void **state)
     assert_contains(logger, "SET k ex GET", "-NOPERM ");
     assert_contains(logger, "SET k w EX ex GET EX 100", "-NOPERM ");
     assert_contains(logger, "GETDEL k", "-NOPERM ");
+    assert_contains(logger, "DELEX k IFEQ v", "-NOPERM ");
+    assert_contains(logger, "DIGEST k", "-NOPERM ");
+    assert_contains(logger, "MSETEX 1 k v XX", "-NOPERM ");
+    assert_answer(logger, "DELEX k\r\nMSETEX 1 k v EX 100", ":1\r\n:1\r\n");
     assert_contains(reader, "DEL k", "-NOPERM ");
     assert_contains(reader, "EVAL \"return redis.call('del', 'k')\" 0", "-NOPERM ");
     assert_contains(reader, "EVAL \"redis.call('memory', 'usage', 'k') return redis.call('del', 'k')\" 0",

@@ -1,6 +1,10 @@
 /* string.c has the commands on strings, and on the numbers that strings hold. */
 #include "resp/commands/types/string.h"
 
+#include <inttypes.h>
+#include <stdio.h>
+#include <xxhash.h>
+
 #include "resp/commands/args.h"
 #include "types/engine/db.h"
 #include "types/engine/direct.h"
@@ -8,6 +12,7 @@
 #define COMPARED_MAX (16u << 20) /* LCS limits the product of both lengths, so the shorter length fits 16 bits. */
 
 #define SCANNED_PER_OPERATION 128u
+#define DIGEST_DIGITS         16u
 
 bool cake__read_string(cake__resp_call_t *call, cake_slice_t key, cake__string_t *out)
 {
@@ -115,9 +120,82 @@ static void run_delifeq(cake__resp_call_t *call)
                                               cake__delete(call, call->argv[1]));
 }
 
+/* ---- Digests and DELEX ------------------------------------------------------------------------------------------- */
+
+/* Clients compute the same digest locally, so it must be the 64-bit XXH3 without a seed, in hexadecimal digits. */
+typedef struct {
+    char text[DIGEST_DIGITS + 1];
+} digest_t;
+
+/* Returns false if the transaction has paused or failed. */
+static bool compute_digest(cake__resp_call_t *call, cake_slice_t text, digest_t *out)
+{
+    if (!cake__spend_on_bytes(call, text.len))
+        return false;
+    (void)snprintf(out->text, sizeof out->text, "%016" PRIx64, (uint64_t)XXH3_64bits(text.data, text.len));
+    return true;
+}
+
+/* A malformed digest differs from every digest, so IFDNE would delete any string without this check. */
+static bool check_digest(cake__resp_call_t *call, cake_slice_t arg)
+{
+    digest_t digest = {0};
+    if (arg.len == DIGEST_DIGITS)
+        memcpy(digest.text, arg.data, arg.len);
+    return strspn(digest.text, "0123456789abcdefABCDEF") == DIGEST_DIGITS ||
+           cake__reject(call, "ERR the digest must be exactly 16 hexadecimal characters");
+}
+
+static void run_digest(cake__resp_call_t *call)
+{
+    cake__string_t string;
+    digest_t digest;
+    if (!cake__read_string(call, call->argv[1], &string))
+        return;
+    if (!string.exists)
+        cake__reply_null(&call->reply);
+    else if (compute_digest(call, string.text, &digest))
+        cake__reply_text(&call->reply, digest.text);
+}
+
+static void delete_on_condition(cake__resp_call_t *call)
+{
+    enum { IS_NEGATED = 1, HAS_DIGEST = 2 }; /* The index of a name has these bits. */
+    static const char *const names[] = {"ifeq", "ifne", "ifdeq", "ifdne", NULL};
+    const int index = cake__arg_index(call->argv[2], names);
+    const bool has_digest = ((unsigned)index & HAS_DIGEST) != 0, is_negated = ((unsigned)index & IS_NEGATED) != 0;
+    const cake_slice_t key = call->argv[1], expected = call->argv[3];
+    cake__string_t string;
+    digest_t digest;
+    if ((index < 0 && !cake__syntax_error(call)) || (has_digest && !check_digest(call, expected)) ||
+        !cake__require_atomic(call) || !cake__read_string(call, key, &string))
+        return;
+    if (!string.exists) {
+        cake__reply_integer(&call->reply, 0);
+    } else if (!has_digest || compute_digest(call, string.text, &digest)) {
+        const bool is_equal =
+            has_digest ? cake__arg_is(expected, digest.text) : cake__slice_equal(expected, string.text);
+        cake__reply_integer(&call->reply, is_equal != is_negated && cake__delete(call, key));
+    }
+}
+
+static void run_delex(cake__resp_call_t *call)
+{
+    if (call->argc == 2)
+        cake__reply_integer(&call->reply, cake__delete(call, call->argv[1]));
+    else if (call->argc == 4 || cake__wrong_arity(call))
+        delete_on_condition(call);
+}
+
+/* DELEX works like DEL, unless it has a condition. */
+static unsigned refine_delex(const cake__command_t *command, const cake_slice_t *argv, size_t argc)
+{
+    return (command->flags | CMD_VALIDATED) & ~(unsigned)(CMD_BLIND | CMD_IGNORES_VALUE);
+}
+
 /* ---- SET and its relatives --------------------------------------------------------------------------------------- */
 
-/* The options of SET and GETEX have one bit each. The lowest four bits follow cake__time_unit_t. */
+/* The options of SET, MSETEX and GETEX have one bit each. The lowest four bits follow cake__time_unit_t. */
 enum { TIMES = 15, IF_EQUAL = 16, IF_MISSING = 32, IF_EXISTS = 64, GET_OLD = 128, KEEP_TTL = 256, PERSIST = 512 };
 enum { CONDITIONS = IF_EQUAL | IF_MISSING | IF_EXISTS, TTL_OPTIONS = TIMES | KEEP_TTL | PERSIST };
 
@@ -149,24 +227,43 @@ static bool parse_options(cake__resp_call_t *call, size_t i, unsigned allowed, s
            cake__arg_expiry(call, time, (cake__time_unit_t)__builtin_ctz(out->flags), 1, &out->expires_ms);
 }
 
-static void put_string(cake__resp_call_t *call, cake_slice_t text, int64_t expires_ms)
+static void put_string(cake__resp_call_t *call, cake_slice_t key, cake_slice_t text, int64_t expires_ms)
 {
     if (expires_ms != 0 && expires_ms <= (int64_t)call->txn->now_ms) {
-        (void)cake__delete(call, call->argv[1]);
+        (void)cake__delete(call, key);
         return;
     }
-    cake__write_string(call, call->argv[1], text, (uint64_t)expires_ms, "set");
+    cake__write_string(call, key, text, (uint64_t)expires_ms, "set");
     if (call->txn->copy != NULL)
         call->txn->copy->is_renewed = true;
     if (expires_ms != 0)
-        cake__notify_change(call, CAKE__KEY_NONE, "expire", call->argv[1]);
+        cake__notify_change(call, CAKE__KEY_NONE, "expire", key);
+}
+
+/* Writes the key at position `at` with the value after it, and with the TTL that the options ask for. */
+static inline void put_pair(cake__resp_call_t *call, size_t at, const set_options_t *options)
+{
+    uint64_t kept_ms = 0;
+    if ((options->flags & KEEP_TTL) != 0 && cake__key_expires(call->txn, call->argv[at], &kept_ms))
+        cake__write_string(call, call->argv[at], call->argv[at + 1], kept_ms, "set");
+    else
+        put_string(call, call->argv[at], call->argv[at + 1], options->expires_ms);
+}
+
+/* Returns whether NX or XX allows writing all keys before position `end`. A value follows each key. */
+static bool do_keys_qualify(cake__resp_call_t *call, size_t first, size_t end, unsigned flags)
+{
+    for (size_t at = first; at < end && (flags & (IF_MISSING | IF_EXISTS)) != 0; at += 2) {
+        if ((cake__key_kind(call->txn, call->argv[at]) == CAKE__KEY_NONE) != ((flags & IF_MISSING) != 0))
+            return false;
+    }
+    return true;
 }
 
 static void set_generic(cake__resp_call_t *call, const set_options_t *options)
 {
     const cake_slice_t key = call->argv[1];
     cake__string_t old = {0};
-    uint64_t kept_ms = 0;
     bool is_allowed = true;
     if (((options->flags & (IF_MISSING | GET_OLD | IF_EQUAL)) != 0 && !cake__require_atomic(call)) ||
         ((options->flags & (GET_OLD | IF_EQUAL)) != 0 && !cake__read_string(call, key, &old)))
@@ -174,11 +271,9 @@ static void set_generic(cake__resp_call_t *call, const set_options_t *options)
     if ((options->flags & IF_EQUAL) != 0)
         is_allowed = old.exists && cake__slice_equal(old.text, options->expected);
     else if ((options->flags & CONDITIONS) != 0)
-        is_allowed = (cake__key_kind(call->txn, key) == CAKE__KEY_NONE) == ((options->flags & IF_MISSING) != 0);
-    if (is_allowed && (options->flags & KEEP_TTL) != 0 && cake__key_expires(call->txn, key, &kept_ms))
-        cake__write_string(call, key, call->argv[2], kept_ms, "set");
-    else if (is_allowed)
-        put_string(call, call->argv[2], options->expires_ms);
+        is_allowed = do_keys_qualify(call, 1, 2, options->flags);
+    if (is_allowed)
+        put_pair(call, 1, options);
     if ((options->flags & GET_OLD) != 0)
         reply_string(call, &old);
     else if (is_allowed)
@@ -194,12 +289,14 @@ static void run_set(cake__resp_call_t *call)
         set_generic(call, &options);
 }
 
-/* SET reads the old key only because of its options. With a relative TTL, it is still a blind write. */
-static unsigned refine_set(const cake__command_t *command, const cake_slice_t *argv, size_t argc)
+/* SET and MSETEX read the old keys only because of their options, which start at position `first`. With a relative
+ * TTL, they are still blind writes. */
+static inline unsigned refine_options(const cake__command_t *command, const cake_slice_t *argv, size_t argc,
+                                      size_t first)
 {
     static const char *const read_value[] = {"get", "ifeq", NULL}, *const read_key[] = {"nx", "xx", "keepttl", NULL};
     unsigned flags = command->flags;
-    for (size_t i = 3; i < argc; i++) {
+    for (size_t i = first; i < argc; i++) {
         if (cake__arg_is(argv[i], "ex") || cake__arg_is(argv[i], "px")) {
             i++;
             continue;
@@ -213,6 +310,11 @@ static unsigned refine_set(const cake__command_t *command, const cake_slice_t *a
     return flags;
 }
 
+static unsigned refine_set(const cake__command_t *command, const cake_slice_t *argv, size_t argc)
+{
+    return refine_options(command, argv, argc, 3);
+}
+
 static void run_getset(cake__resp_call_t *call)
 {
     set_generic(call, &(set_options_t){.flags = GET_OLD});
@@ -223,7 +325,7 @@ static void run_setex(cake__resp_call_t *call)
     int64_t expires_ms;
     if (!cake__arg_expiry(call, call->argv[2], (cake__time_unit_t)call->command->variant, 1, &expires_ms))
         return;
-    put_string(call, call->argv[3], expires_ms);
+    put_string(call, call->argv[1], call->argv[3], expires_ms);
     cake__reply_status(&call->reply, "OK");
 }
 
@@ -244,17 +346,44 @@ static void run_getex(cake__resp_call_t *call)
 static void run_mset(cake__resp_call_t *call)
 {
     const bool is_nx = call->command->variant == IF_MISSING;
-    bool is_allowed = true;
     if (call->argc % 2 == 0 && !cake__wrong_arity(call))
         return;
-    for (size_t i = 1; i < call->argc && is_nx && is_allowed; i += 2)
-        is_allowed = cake__key_kind(call->txn, call->argv[i]) == CAKE__KEY_NONE;
+    const bool is_allowed = do_keys_qualify(call, 1, call->argc, call->command->variant);
     for (size_t i = 1; i < call->argc && is_allowed; i += 2)
         cake__write_string(call, call->argv[i], call->argv[i + 1], 0, "set");
     if (is_nx)
         cake__reply_integer(&call->reply, is_allowed);
     else
         cake__reply_status(&call->reply, "OK");
+}
+
+/* Returns the position after the last pair of MSETEX, or 0 if the number of keys is invalid or too large. */
+static size_t find_end_of_pairs(const cake_slice_t *argv, size_t argc)
+{
+    int64_t count;
+    const bool fits = cake__resp_integer(argv[1], &count) && count > 0 && (uint64_t)count <= (argc - 2) / 2;
+    return fits ? 2 + 2 * (size_t)count : 0;
+}
+
+static void run_msetex(cake__resp_call_t *call)
+{
+    const size_t end = find_end_of_pairs(call->argv, call->argc);
+    set_options_t options;
+    if (!cake__arg_at_least(call, call->argv[1], 1, "ERR invalid numkeys value or out of range", &(int64_t){0}) ||
+        (end == 0 && !cake__syntax_error(call)) ||
+        !parse_options(call, end, TIMES | IF_MISSING | IF_EXISTS | KEEP_TTL, &options) ||
+        ((options.flags & IF_MISSING) != 0 && !cake__require_atomic(call)))
+        return;
+    const bool is_allowed = do_keys_qualify(call, 2, end, options.flags);
+    for (size_t at = 2; at < end && is_allowed; at += 2)
+        put_pair(call, at, &options);
+    cake__reply_integer(&call->reply, is_allowed);
+}
+
+static unsigned refine_msetex(const cake__command_t *command, const cake_slice_t *argv, size_t argc)
+{
+    const size_t end = argc < 2 ? 0 : find_end_of_pairs(argv, argc);
+    return end == 0 ? command->flags : refine_options(command, argv, argc, end);
 }
 
 /* ---- Numbers ----------------------------------------------------------------------------------------------------- */
@@ -511,8 +640,14 @@ const cake__command_t cake__string_commands[] = {
      "key", "Subtracts 1 from an integer.", .role = ROLE_INCREMENT},
     {"decrby", run_decr, 3, CMD_WRITE | CMD_FAST | CMD_STRONG, GROUP_STRING,
      {KEY(1, KEY_RW | KEY_ACCESS | KEY_UPDATE)}, "key amount", "Subtracts from an integer.", .role = ROLE_INCREMENT},
+    {"delex", run_delex, -2, CMD_WRITE | CMD_ALLOW_OOM | CMD_BLIND | CMD_FAST | CMD_STRONG | CMD_IGNORES_VALUE,
+     GROUP_STRING, {KEY(1, KEY_RW | KEY_ACCESS | KEY_DELETE | KEY_VARIABLE)},
+     "key [IFEQ value|IFNE value|IFDEQ digest|IFDNE digest]", "Deletes a key, or a string that meets a condition.",
+     .refine_flags = refine_delex, .doc_in_data = "without a condition", .doc_right = "write (read for some options)"},
     {"delifeq", run_delifeq, 3, CMD_WRITE | CMD_ALLOW_OOM | CMD_FAST | CMD_ATOMIC | CMD_VALIDATED | CMD_STRONG,
      GROUP_STRING, {KEY(1, KEY_RW | KEY_ACCESS | KEY_DELETE)}, "key value", "Deletes a string if it has this value."},
+    {"digest", run_digest, 2, CMD_READONLY | CMD_FAST | CMD_STRONG, GROUP_STRING, {KEY(1, KEY_RO | KEY_ACCESS)},
+     "key", "Returns the XXH3 hash of a string."},
     {"get", run_get, 2, CMD_READONLY | CMD_FAST | CMD_STRONG, GROUP_STRING, {KEY(1, KEY_RO | KEY_ACCESS)},
      "key", "Reads a string."},
     {"getdel", run_getdel, 2, CMD_WRITE | CMD_ALLOW_OOM | CMD_FAST | CMD_ATOMIC | CMD_VALIDATED | CMD_STRONG,
@@ -537,6 +672,10 @@ const cake__command_t cake__string_commands[] = {
      {KEY_RANGE(1, -1, 1, KEY_RO | KEY_ACCESS)}, "key...", "Reads several strings.", .spread = SPREAD_VALUES},
     {"mset", run_mset, -3, CMD_WRITE | CMD_BLIND | CMD_STRONG | CMD_IGNORES_VALUE, GROUP_STRING,
      {KEY_RANGE(1, -1, 2, KEY_OW | KEY_UPDATE)}, "(key value)...", "Writes several strings.", .spread = SPREAD_OK},
+    {"msetex", run_msetex, -4, CMD_WRITE | CMD_BLIND | CMD_STRONG | CMD_IGNORES_VALUE, GROUP_STRING,
+     {KEY_PAIRS(1, KEY_OW | KEY_UPDATE)}, "numkeys (key value)... [NX|XX] [" CAKE__EXPIRY_SYNTAX "|KEEPTTL]",
+     "Writes several strings with one TTL.", .refine_flags = refine_msetex, .doc_in_data = "without `NX`",
+     .doc_right = "write (read for some options)"},
     {"msetnx", run_mset, -3, CMD_WRITE | CMD_ATOMIC | CMD_VALIDATED | CMD_STRONG | CMD_IGNORES_VALUE, GROUP_STRING,
      {KEY_RANGE(1, -1, 2, KEY_OW | KEY_INSERT)},
      "(key value)...", "Writes several strings if none of the keys exists.", .variant = IF_MISSING,

@@ -66,6 +66,7 @@ static void no_command_overwrites_a_queued_write_that_it_has_not_seen(void **sta
         {"APPEND k +\r\n", ":2\r\n"},
         {"SET k v EX 9 NX\r\n", NIL},
         {"MSETNX j v k v\r\n", ":0\r\n"},
+        {"MSETEX 2 j v k v EX 9 NX\r\n", ":0\r\n"},
         {"MULTI\r\nDBSIZE\r\nINCR j\r\nEXEC\r\n", OK QUEUED QUEUED "*2\r\n:1\r\n:1\r\n"},
         {"WATCH k\r\nMULTI\r\nSET j v\r\nEXEC\r\n", OK OK QUEUED "*-1\r\n"},
         {"SELECT 0\r\nWATCH k\r\nSELECT 3\r\nMULTI\r\nSET j v\r\nEXEC\r\n", OK OK OK OK QUEUED "*-1\r\n"}};
