@@ -5,7 +5,7 @@ import sys
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
 from processes import Tls, free_port, main, refused, run, wait_for
-from support.consistent import REDIS, get_info
+from support.consistent import REDIS, get_info, wait_for_voters
 from support.redis_client import Client
 
 LIBRARY = "#!lua name=lib\nredis.register_function('f', function() return %d end)"
@@ -74,6 +74,20 @@ def test_an_unsharded_database_has_one_primary(cluster):
     assert plain("MOVE", "b", 1) == 1 and client("FLUSHALL") == b"OK"
     assert pipeline(client, ["MULTI"], ["EVAL", "return redis.call('flushall')", 0], ["EXEC"])[2] == [b"OK"]
     assert pipeline(plain, ["DBSIZE"], ["SELECT", 1], ["DBSIZE"]) == [0, b"OK", 1]
+
+
+def test_a_stopped_node_is_marked_as_failed(cluster):
+    nodes = [add_node(cluster) for _ in range(3)]
+    wait_for_voters(nodes)
+    client, name = Client(nodes[0].port), Client(nodes[2].port)("CLUSTER", "MYID")
+    wait_for("the links", lambda: [link[1] for link in client("CLUSTER", "LINKS")] == [b"to", b"from"] * 2)
+    nodes[2].stop()
+    wait_for("the failure", lambda: b"cluster_nodes_fail:1" in client("CLUSTER", "INFO"))
+    line = client("CLUSTER", "NODES").splitlines()[2].split()
+    assert [line[0], line[2], line[7]] == [name, b"slave,fail", b"disconnected"]
+    assert client("CLUSTER", "COUNT-FAILURE-REPORTS", name) == 1 and len(get_map(client)[0][2]) == 2
+    nodes[2].start()
+    wait_for("the return", lambda: len(get_map(client)[0][2]) == 3)
 
 
 def test_a_client_can_read_from_the_replicas_of_a_shard(cluster):

@@ -330,6 +330,7 @@ static void reply_tips(const cake__reply_t *reply, described_t command)
         tips_t tips;
     } by_name[] = {{{"client|setinfo", "client|setname", "config|resetstat", "config|set", "slowlog|reset"},
                     {"request_policy:all_nodes", "response_policy:all_succeeded"}},
+                   {{"cluster|slot-stats"}, {"request_policy:all_shards"}},
                    {{"slowlog|get"}, {"request_policy:all_nodes"}},
                    {{"slowlog|len"}, {"request_policy:all_nodes", "response_policy:agg_sum"}},
                    {{"ping"}, {"request_policy:all_shards", "response_policy:all_succeeded"}},

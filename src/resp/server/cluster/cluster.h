@@ -2,7 +2,7 @@
  *
  *      cluster_map.c       which node serves which slots       cluster_command.c   CLUSTER and ASKING
  *      cluster_routing.c   MOVED, CLUSTERDOWN, and the commands that clients send to every node
- *      cluster_replicas.c  the replicas of a sharded database
+ *      cluster_replicas.c  the replicas of a sharded database  cluster_stats.c     CLUSTER SLOT-STATS
  *
  * Every node can forward every command, so the *map* only saves clients a hop. A node builds its map from the leaders
  * that it knows, and from the addresses that the other nodes publish by gossip. A bucket keeps its last leader during
@@ -11,6 +11,9 @@
  * All nodes appear as primaries, unless one node has all slots. The other nodes then appear as its replicas, because
  * some clients forget the nodes that CLUSTER SLOTS omits, and could not find the next leader. The clients that
  * accept two roles for one node also see the other members of a primary's shards as its replicas.
+ *
+ * A node whose Cluster port is down stays in the map as a *failed* node, which has no slots. It leaves the map when an
+ * operator removes it, when it restarts without the port, or when gossip no longer remembers it.
  *
  * The map belongs to the event loop. */
 #ifndef CAKE_RESP_SERVER_CLUSTER_CLUSTER_H
@@ -26,7 +29,9 @@
 typedef struct cake__cluster_node {
     uint16_t id;
     uint16_t port;
+    uint64_t generation; /* The address was published by this run of the node. */
     bool is_suspect;
+    bool has_failed;
     char host[CAKE__CLUSTER_HOST_MAX]; /* An IPv6 address has no brackets. */
     uint8_t member_count;
     uint16_t members[CAKE_GROUP_REPLICAS_MAX]; /* These nodes are up, and replicate all slots of this node. */
@@ -40,8 +45,9 @@ typedef struct cake__cluster_bucket {
 
 typedef struct cake__cluster_map {
     cake__cluster_node_t self;
-    cake__cluster_node_t *nodes; /* These live nodes have a Cluster port. The array is in the order of their IDs. */
-    size_t node_count;
+    cake__cluster_node_t *nodes; /* The live nodes precede the failed nodes. Each part is in the order of the IDs. */
+    size_t node_count;           /* The count covers the live nodes, which include this node. */
+    size_t known_count;          /* The count covers the live and the failed nodes. */
     bool are_nodes_stale;
     cake__cluster_bucket_t *buckets;        /* The pointer is NULL if this node has no Cluster port. */
     const cake__cluster_node_t *sole_owner; /* The pointer is NULL unless one node has all slots. */
@@ -80,6 +86,13 @@ bool cake__cluster_accepts_two_roles(const cake__resp_client_t *client);
 void cake__cluster_find_members(struct cake__resp_server *server);
 bool cake__cluster_is_member(const cake__cluster_node_t *node, const cake__cluster_node_t *primary);
 
+/* ---- cluster_stats.c --------------------------------------------------------------------------------------------- */
+
+/* Runs SLOT-STATS on a leader. Only cake__cluster_finish_slot_stats understands the reply. */
+void cake__cluster_run_slot_stats(cake__resp_call_t *call);
+/* Replaces the merged replies of the leaders, which start at reply_start, with the reply for the client. */
+void cake__cluster_finish_slot_stats(cake__resp_call_t *call, size_t reply_start);
+
 /* ---- cluster_routing.c. The dispatcher calls the first three functions in this order. ---------------------------- */
 
 /* Replaces the parsed command if the Cluster port gives it another meaning. A command that the user may not run stays
@@ -87,8 +100,8 @@ bool cake__cluster_is_member(const cake__cluster_node_t *node, const cake__clust
 void cake__cluster_rewrite(cake__session_t *session, bool has_started);
 /* Sees a command that has passed all checks, like `intercept` of cake__mode_t. */
 cake__outcome_t cake__cluster_intercept(cake__resp_call_t *call);
-/* Replaces an error reply that Cluster clients would misunderstand. */
-void cake__cluster_translate(const cake__resp_call_t *call, size_t reply_start);
+/* Replaces a reply that Cluster clients would misunderstand. */
+void cake__cluster_translate(cake__resp_call_t *call, size_t reply_start);
 /* The next two functions implement the members of cake__host_t that have these names. */
 bool cake__cluster_may_bypass_port(const cake__session_t *session, const cake__command_t *command, cake_slice_t bytes);
 bool cake__cluster_is_bucket_mapped_here(const cake__session_t *session, unsigned bucket);

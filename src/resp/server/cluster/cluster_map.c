@@ -1,7 +1,9 @@
 /* cluster_map.c maintains the map of the Cluster port, as cluster.h describes. */
 #include <stdio.h>
 
+#include "base/sort.h"
 #include "resp/server/server.h"
+#include "store/frontend.h"
 
 #define ADDRESS_NAME "datacake.redis.cluster" /* A node publishes "HOST:PORT" under this name. */
 #define ADDRESS_MAX  (CAKE__CLUSTER_HOST_MAX + sizeof "[]:65535")
@@ -59,19 +61,59 @@ static int publish_address(cake__resp_server_t *server)
     return cake_node_publish(server->store->node, ADDRESS_NAME, text, strlen(text));
 }
 
-/* Returns false unless the member is a live node with a Cluster port. */
-static bool read_member(cake__resp_server_t *server, const cake_member_t *member, cake__cluster_node_t *out)
+/* ---- Nodes ------------------------------------------------------------------------------------------------------- */
+
+static bool read_published_address(cake__resp_server_t *server, cake__cluster_node_t *node)
 {
     char text[ADDRESS_MAX] = "";
     size_t len = sizeof text - 1;
+    return cake_node_published(server->store->node, node->id, ADDRESS_NAME, text, &len) == 0 &&
+           parse_address(text, node);
+}
+
+/* A node withdraws its address when it closes the port, so only the previous map still has that address. */
+static bool recall_address(const cake__cluster_map_t *map, cake__cluster_node_t *node)
+{
+    for (size_t i = 0; i < map->known_count; i++) {
+        const cake__cluster_node_t *known = &map->nodes[i];
+        if (known->id == node->id && known->generation == node->generation) {
+            memcpy(node->host, known->host, sizeof node->host);
+            node->port = known->port;
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Gossip still remembers a node that an operator has removed, but the store no longer counts it as a replica. */
+static bool is_store_replica(const cake_store_t *store, uint16_t id)
+{
+    for (cake__peer_view_t view = {0}; cake__store_next_peer(store, &view);) {
+        if (view.node_id == id)
+            return view.is_replica;
+    }
+    return false;
+}
+
+/* Returns whether the member belongs in the map. */
+static bool read_member(cake__resp_server_t *server, const cake_member_t *member, cake__cluster_node_t *out)
+{
     if (member->is_self) {
         *out = server->cluster.self;
         return true;
     }
-    *out = (cake__cluster_node_t){.id = member->node_id, .is_suspect = member->status == CAKE_SUSPECT};
-    return member->status != CAKE_DEAD && member->status != CAKE_LEFT &&
-           cake_node_published(server->store->node, member->node_id, ADDRESS_NAME, text, &len) == 0 &&
-           parse_address(text, out);
+    *out = (cake__cluster_node_t){.id = member->node_id, .generation = member->generation};
+    const bool has_address = read_published_address(server, out);
+    out->has_failed = !has_address || member->status == CAKE_DEAD || member->status == CAKE_LEFT;
+    out->is_suspect = !out->has_failed && member->status == CAKE_SUSPECT;
+    return !out->has_failed ||
+           ((has_address || recall_address(&server->cluster, out)) && is_store_replica(server->store, out->id));
+}
+
+static int by_failure_and_id(const void *a, const void *b)
+{
+    const cake__cluster_node_t *one = a, *two = b;
+    return one->has_failed != two->has_failed ? one->has_failed - two->has_failed : one->id - two->id;
 }
 
 /* After an error, the previous nodes stay in the map. */
@@ -85,11 +127,15 @@ static int list_nodes(cake__resp_server_t *server)
         return err;
     cake__cluster_node_t *nodes = cake__calloc(server->alloc, count, sizeof *nodes);
     if (nodes != NULL) {
+        size_t known_count = 0;
+        for (size_t i = 0; i < count; i++)
+            known_count += read_member(server, &members[i], &nodes[known_count]);
+        cake__sort(nodes, known_count, sizeof *nodes, by_failure_and_id);
         cake__free(server->alloc, map->nodes);
         map->nodes = nodes;
-        map->node_count = 0;
-        for (size_t i = 0; i < count; i++)
-            map->node_count += read_member(server, &members[i], &nodes[map->node_count]);
+        map->node_count = map->known_count = known_count;
+        while (nodes[map->node_count - 1].has_failed) /* This node never counts as failed. */
+            map->node_count--;
         map->are_nodes_stale = false;
     }
     cake_members_free(members);

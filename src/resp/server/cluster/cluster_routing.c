@@ -23,13 +23,16 @@ static void make_idempotent(cake__resp_request_t *request)
     request->argc = 4;
 }
 
-/* CLUSTER runs on the event loop, so the two subcommands that read keys become commands of their own. */
+/* CLUSTER runs on the event loop, so the subcommands that read keys become commands of their own. */
 static void lift_subcommand(cake__resp_request_t *request)
 {
-    const bool counts = cake__arg_is(request->argv[1], "countkeysinslot");
-    if (!counts && !cake__arg_is(request->argv[1], "getkeysinslot"))
+    static const char *const names[] = {"cluster|countkeysinslot", "cluster|getkeysinslot", "cluster|slot-stats"};
+    size_t i = 0;
+    while (i < CAKE_COUNT_OF(names) && !cake__arg_is(request->argv[1], names[i] + strlen("cluster|")))
+        i++;
+    if (i == CAKE_COUNT_OF(names))
         return;
-    request->argv[0] = cake__slice_str(counts ? "cluster|countkeysinslot" : "cluster|getkeysinslot");
+    request->argv[0] = cake__slice_str(names[i]);
     request->argc--;
     memmove(&request->argv[1], &request->argv[2], (request->argc - 1) * sizeof *request->argv);
 }
@@ -63,12 +66,17 @@ void cake__cluster_rewrite(cake__session_t *session, bool has_started)
         make_idempotent(request);
 }
 
-void cake__cluster_translate(const cake__resp_call_t *call, size_t reply_start)
+void cake__cluster_translate(cake__resp_call_t *call, size_t reply_start)
 {
     static const char no_replicas[] = "-NOREPLICAS ", cluster_down[] = "-CLUSTERDOWN ";
     cake__buf_t *out = call->reply.out;
-    if (out->err != 0 || out->len == reply_start || out->data[reply_start] != '-')
+    if (out->err != 0 || out->len == reply_start)
         return;
+    if (out->data[reply_start] != '-') {
+        if (call->command != NULL && call->command->run == cake__cluster_run_slot_stats)
+            cake__cluster_finish_slot_stats(call, reply_start);
+        return;
+    }
     const cake_slice_t reply = cake__slice(out->data + reply_start, out->len - reply_start);
     if (cake__slice_has_prefix(reply, cake__slice_str(no_replicas)) && cake__buf_reserve(out, 1)) {
         memmove(out->data + reply_start + 1, out->data + reply_start, reply.len);

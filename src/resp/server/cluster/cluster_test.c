@@ -319,9 +319,164 @@ static void a_replica_that_is_down_leaves_the_map_before_its_death(void **state)
     introduce(&client, "rueidis", "1.0.80");
     crash_node(&site.test, 3);
     wait_ms(&site.test, 2000);
-    assert_contains(&client, "CLUSTER INFO", "cluster_known_nodes:3");
+    assert_contains(&client, "CLUSTER INFO", "cluster_nodes_fail:0");
     assert_int_equal(count_replicas(&client), 2);
     close_with_client(&site, &client);
+}
+
+#define NAME(id) "000000000000000000000000000000000000000" #id
+
+static bool has_suspect(void *arg)
+{
+    const cake__cluster_map_t *map = arg;
+    return map->node_count == NODES && map->nodes[NODES - 1].is_suspect;
+}
+
+static void a_crashed_primary_is_marked_as_failed_until_it_returns(void **state)
+{
+    site_t site;
+    client_t client;
+    open_with_shards(&site, &client, 3);
+    assert_answer(&client, "CLUSTER COUNT-FAILURE-REPORTS " NAME(3), ":0\r\n");
+    assert_int_equal(count_in_reply(&client, "CLUSTER LINKS\r\n", "direction"), 4);
+    crash_node(&site.test, 3);
+    assert_true(cake__world_run_until(client.cluster->world, has_suspect, &server_on(&site, 1)->cluster,
+                                      cake__world_now_ns(client.cluster->world) + 30000 * CAKE_NS_PER_MS));
+    assert_contains(&client, "CLUSTER INFO", "cluster_nodes_pfail:1\r\ncluster_nodes_fail:0\r\n");
+    assert_int_equal(count_in_reply(&client, "CLUSTER COUNT-FAILURE-REPORTS " NAME(3) "\r\n", ":0"), 0);
+
+    wait_ms(&site.test, 30000);
+    assert_contains(&client, "CLUSTER NODES", NAME(3) " 10.0.0.3:6379@0 master,fail - 0 0 3 disconnected\n");
+    assert_contains(&client, "CLUSTER INFO", "cluster_nodes_fail:1\r\ncluster_known_nodes:3\r\ncluster_size:2");
+    assert_int_equal(count_in_reply(&client, "CLUSTER SHARDS\r\n", "\r\nfail\r\n"), 1);
+    assert_int_equal(count_in_reply(&client, "CLUSTER SLOTS\r\n", "10.0.0.3"), 0);
+    assert_int_equal(count_in_reply(&client, "CLUSTER LINKS\r\n", NAME(2)), 2);
+    assert_int_equal(count_in_reply(&client, "CLUSTER LINKS\r\n", NAME(3)), 0);
+    assert_answer(&client, "CLUSTER COUNT-FAILURE-REPORTS " NAME(3), ":1\r\n");
+
+    restart(&site.test.voting, 3);
+    open_redis(&site, 3);
+    wait_ms(&site.test, 10000);
+    assert_contains(&client, "CLUSTER INFO", "cluster_nodes_fail:0\r\ncluster_known_nodes:3");
+    assert_answer(&client, "CLUSTER COUNT-FAILURE-REPORTS " NAME(3), ":0\r\n");
+    close_with_client(&site, &client);
+}
+
+/* All nodes have a Cluster port, node 1 leads the unsharded database, and the client is on node 2. */
+static void open_with_replicas(site_t *site, client_t *client)
+{
+    *site = (site_t){.cluster_nodes = 1 << 1 | 1 << 2 | 1 << 3};
+    open_led_site(site);
+    wait_ms(&site->test, 2000);
+    client_open(client, &site->test.voting.cluster, 2);
+}
+
+static void a_failed_replica_stays_until_an_operator_removes_it(void **state)
+{
+    site_t site;
+    client_t client;
+    open_with_replicas(&site, &client);
+    crash_node(&site.test, 3);
+    wait_ms(&site.test, 30000);
+    assert_contains(&client, "CLUSTER REPLICAS " NAME(1),
+                    "10.0.0.3:6379@0 slave,fail " NAME(1) " 0 0 1 disconnected\r");
+    assert_contains(&client, "CLUSTER SLAVES " NAME(1), "*2\r\n");
+    assert_contains(&client, "CLUSTER REPLICAS " NAME(2), "-ERR The specified node is not a master");
+    assert_contains(&client, "CLUSTER REPLICAS 1", "-ERR Unknown node 1");
+    assert_contains(&client, "CLUSTER SLOTS", "*1\r\n*4\r\n");
+    assert_int_equal(count_replicas(&client), 2);
+    assert_int_equal(cake_store_forget(site.test.voting.cluster.members[1].store, 3), 0);
+    wait_ms(&site.test, 10000);
+    assert_contains(&client, "CLUSTER INFO", "cluster_nodes_fail:0\r\ncluster_known_nodes:2");
+    assert_contains(&client, "CLUSTER COUNT-FAILURE-REPORTS " NAME(3), "-ERR Unknown node");
+    close_with_client(&site, &client);
+}
+
+static void a_closed_port_is_failed_until_its_node_restarts_without_it(void **state)
+{
+    site_t site;
+    client_t client;
+    open_with_replicas(&site, &client);
+    cake_redis_close(site.redis[3]);
+    wait_ms(&site.test, 3000);
+    assert_contains(&client, "CLUSTER NODES", "10.0.0.3:6379@0 slave,fail ");
+    crash_node(&site.test, 3);
+    site.cluster_nodes &= ~(1u << 3);
+    restart(&site.test.voting, 3);
+    open_redis(&site, 3);
+    wait_ms(&site.test, 10000);
+    assert_contains(&client, "CLUSTER INFO", "cluster_nodes_fail:0\r\ncluster_known_nodes:2");
+    close_with_client(&site, &client);
+}
+
+static void a_shard_with_all_slots_keeps_its_id(void **state)
+{
+    site_t site;
+    client_t client;
+    open_with_replicas(&site, &client);
+    for (int leader = 1; leader <= 2; leader++) {
+        lead_from(&site, leader);
+        assert_contains(&client, "CLUSTER MYSHARDID", "$40\r\na000000000000000000000000000000000000000\r\n");
+    }
+    close_with_client(&site, &client);
+}
+
+static void cluster_replicas_agrees_with_cluster_shards(void **state)
+{
+    site_t site;
+    client_t client;
+    open_with_shards(&site, &client, 3);
+    assert_contains(&client, "CLUSTER MYSHARDID", "a000000000000000000000000000000000000001");
+    assert_answer(&client, "CLUSTER REPLICAS " NAME(2), "*0\r\n");
+    introduce(&client, "jedis", "6.2.0");
+    assert_int_equal(count_in_reply(&client, "CLUSTER REPLICAS " NAME(2) "\r\n", "slave " NAME(2) " 0 0 2 connected\r"),
+                     2);
+    close_with_client(&site, &client);
+}
+
+#define STATS(slot, keys) "*2\r\n:" #slot "\r\n*2\r\n$9\r\nkey-count\r\n:" #keys "\r\n"
+
+static void slot_stats_orders_the_slots_by_their_keys(void **state)
+{
+    static const char *const invalid[] = {
+        "SLOTSRANGE 2 1",   "SLOTSRANGE 0 16384",      "SLOTSRANGE -1 0",           "SLOTSRANGE 1",
+        "ORDERBY cpu-usec", "ORDERBY key-count LIMIT", "ORDERBY key-count LIMIT 0", "ORDERBY key-count ASC DESC",
+        "ORDERBY"};
+    site_t site;
+    client_t client;
+    open_with_replicas(&site, &client);
+    assert_answer(&client, "MSET a 1 {a}2 1 b 1 c 1", OK);
+    assert_answer(&client, "CLUSTER SLOT-STATS ORDERBY KEY-COUNT LIMIT 3",
+                  "*3\r\n" STATS(15495, 2) STATS(3300, 1) STATS(7365, 1));
+    assert_answer(&client, "CLUSTER SLOT-STATS ORDERBY key-count ASC LIMIT 1\r\nMGET x y",
+                  "*1\r\n" STATS(0, 0) "*2\r\n" NULL_REPLY NULL_REPLY);
+    assert_answer(&client, "CLUSTER SLOT-STATS SLOTSRANGE 3299 3300", "*2\r\n" STATS(3299, 0) STATS(3300, 1));
+    for (size_t i = 0; i < CAKE_COUNT_OF(invalid); i++) {
+        say(&client, "CLUSTER SLOT-STATS ");
+        assert_contains(&client, invalid[i], "-ERR ");
+    }
+    assert_contains(&client, "MULTI\r\nCLUSTER SLOT-STATS SLOTSRANGE 0 0\r\nEXEC", "not allowed inside a transaction");
+    close_with_client(&site, &client);
+}
+
+/* Node 3 has no Cluster port, so node 1 joins the counts of two shards. */
+static void slot_stats_of_the_primaries_cover_each_slot_once(void **state)
+{
+    site_t site = {.cluster_nodes = 1 << 1 | 1 << 2, .is_sharded = true};
+    size_t slots = 0, keys = 0;
+    open_before_moves(&site);
+    assert_reply(&site, 1, "MSET a 1 b 1 c 1 d 1 e 1 f 1 g 1 h 1\r\n", OK);
+    wait_ms(&site.test, 30000);
+    for (int id = 1; id <= 2; id++) {
+        client_t client;
+        client_open(&client, &site.test.voting.cluster, id);
+        slots += count_in_reply(&client, "CLUSTER SLOT-STATS SLOTSRANGE 0 16383\r\n", "key-count");
+        keys += count_in_reply(&client, "CLUSTER SLOT-STATS ORDERBY key-count LIMIT 8\r\n", "key-count\r\n:1\r\n");
+        client_close(&client);
+    }
+    assert_int_equal(slots, CAKE__SLOTS);
+    assert_int_equal(keys, 8);
+    test_close(&site.test);
 }
 
 static size_t count_messages(const client_t *client)
@@ -378,6 +533,13 @@ int main(void)
         cmocka_unit_test(only_clients_that_accept_two_roles_see_the_replicas_of_shards),
         cmocka_unit_test(the_replicas_of_a_primary_have_all_its_slots),
         cmocka_unit_test(a_replica_that_is_down_leaves_the_map_before_its_death),
+        cmocka_unit_test(a_crashed_primary_is_marked_as_failed_until_it_returns),
+        cmocka_unit_test(a_failed_replica_stays_until_an_operator_removes_it),
+        cmocka_unit_test(a_closed_port_is_failed_until_its_node_restarts_without_it),
+        cmocka_unit_test(a_shard_with_all_slots_keeps_its_id),
+        cmocka_unit_test(cluster_replicas_agrees_with_cluster_shards),
+        cmocka_unit_test(slot_stats_orders_the_slots_by_their_keys),
+        cmocka_unit_test(slot_stats_of_the_primaries_cover_each_slot_once),
         cmocka_unit_test(one_primary_delivers_each_keyspace_event),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
