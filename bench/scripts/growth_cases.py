@@ -87,7 +87,7 @@ SHAPES = {
 # The table has the reason for each command that reads or writes data and has no case.
 WITHOUT_CASE = {
     **{f"cluster|{name}": "Only the Cluster port has it, and it walks the keys as KEYS does."
-       for name in ("countkeysinslot", "getkeysinslot")},
+       for name in ("countkeysinslot", "getkeysinslot", "slot-stats")},
     "object|freq": "It requires an LFU policy, under which OBJECT IDLETIME fails. Both read one field of a key.",
     "lolwut": "It reads no key.",
     **{f"function|{name}": "It changes libraries of functions, which are not keys."
