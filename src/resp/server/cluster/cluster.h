@@ -12,7 +12,7 @@
  * some clients forget the nodes that CLUSTER SLOTS omits, and could not find the next leader. The clients that
  * accept two roles for one node also see the other members of a primary's shards as its replicas.
  *
- * A node whose Cluster port is down stays in the map as a *failed* node, which has no slots. It leaves the map when an
+ * A node whose Cluster port is down stays in the map as a *failed* node, which is a replica. It leaves the map when an
  * operator removes it, when it restarts without the port, or when gossip no longer remembers it.
  *
  * The map belongs to the event loop. */

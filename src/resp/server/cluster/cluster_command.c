@@ -35,9 +35,16 @@ static const cake__cluster_map_t *current_map(const cake__resp_call_t *call)
     return &server->cluster;
 }
 
+/* Returns the node itself if it is a primary. A failed node is shown as a replica of the owner of slot 0, because
+ * Lettuce sends commands such as KEYS to all primaries, including those that have failed. */
+static const cake__cluster_node_t *primary_of(const cake__cluster_map_t *map, const cake__cluster_node_t *node)
+{
+    return map->sole_owner != NULL || node->has_failed ? cake__cluster_owner(map, 0) : node;
+}
+
 static bool is_replica(const cake__cluster_map_t *map, const cake__cluster_node_t *node)
 {
-    return map->sole_owner != NULL && map->sole_owner != node;
+    return primary_of(map, node) != node;
 }
 
 /* A view is the map as CLUSTER SLOTS, SHARDS and REPLICAS show it to one client. */
@@ -58,8 +65,9 @@ static view_t current_view(const cake__resp_call_t *call)
 
 static bool is_replica_of(view_t view, const cake__cluster_node_t *node, const cake__cluster_node_t *primary)
 {
-    return is_replica(view.map, node) ||
-           (view.has_members && node != primary && !node->has_failed && cake__cluster_is_member(node, primary));
+    if (is_replica(view.map, node))
+        return primary_of(view.map, node) == primary;
+    return view.has_members && node != primary && cake__cluster_is_member(node, primary);
 }
 
 static size_t count_replicas(view_t view, const cake__cluster_node_t *primary)
@@ -148,8 +156,8 @@ static void run_shards(cake__resp_call_t *call)
     const view_t view = current_view(call);
     const cake__cluster_map_t *map = view.map;
     const cake__reply_t *reply = &call->reply;
-    cake__reply_array(reply, map->sole_owner != NULL ? 1 : view.node_count);
-    for (const cake__cluster_node_t *node = map->nodes; node < map->nodes + view.node_count; node++) {
+    cake__reply_array(reply, map->sole_owner != NULL ? 1 : map->node_count);
+    for (const cake__cluster_node_t *node = map->nodes; node < map->nodes + map->node_count; node++) {
         if (is_replica(map, node))
             continue;
         cake__reply_map(reply, 2);
@@ -188,7 +196,7 @@ static void run_nodes(cake__resp_call_t *call)
     const cake__cluster_map_t *map = current_map(call);
     cake__buf_t text = {.alloc = call->txn->alloc};
     for (const cake__cluster_node_t *node = map->nodes; node < map->nodes + map->known_count; node++) {
-        put_node_line(&text, map, node, is_replica(map, node) ? map->sole_owner : node);
+        put_node_line(&text, map, node, primary_of(map, node));
         cake__put_text(&text, "\n");
     }
     cake__reply_verbatim(&call->reply, &text);

@@ -346,7 +346,9 @@ static void a_crashed_primary_is_marked_as_failed_until_it_returns(void **state)
     assert_int_equal(count_in_reply(&client, "CLUSTER COUNT-FAILURE-REPORTS " NAME(3) "\r\n", ":0"), 0);
 
     wait_ms(&site.test, 30000);
-    assert_contains(&client, "CLUSTER NODES", NAME(3) " 10.0.0.3:6379@0 master,fail - 0 0 3 disconnected\n");
+    assert_contains(&client, "CLUSTER NODES", NAME(3) " 10.0.0.3:6379@0 slave,fail ");
+    assert_int_equal(count_in_reply(&client, "CLUSTER NODES\r\n", "disconnected"), 1);
+    assert_contains(&client, "CLUSTER SHARDS", "*2\r\n*4\r\n$5\r\nslots");
     assert_contains(&client, "CLUSTER INFO", "cluster_nodes_fail:1\r\ncluster_known_nodes:3\r\ncluster_size:2");
     assert_int_equal(count_in_reply(&client, "CLUSTER SHARDS\r\n", "\r\nfail\r\n"), 1);
     assert_int_equal(count_in_reply(&client, "CLUSTER SLOTS\r\n", "10.0.0.3"), 0);
