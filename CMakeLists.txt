@@ -167,7 +167,7 @@ if(CAKE_REDIS)
   cake_layer(resp MODULES protocol commands scripts acl blocking session modes/merging modes/strong modes/consistent server
              HEADERS redis consistent
              USES base env hlc gossip crdt rpc node storage store types paxos register raft group cluster users rdb
-             LINKS cake::LUA cake::OPENSSL m TESTS_USE simenv)
+             LINKS cake::LUA cake::OPENSSL cake::XXHASH m TESTS_USE simenv)
   cake_layer(sim MODULES workloads checkers
              USES base env hlc gossip rpc node crdt storage disk sqlite store types paxos register group cluster resp
              simenv LINKS cake::SQLITE)

@@ -46,7 +46,7 @@
 #define TOP_LEVEL_COMMANDS "RENAME RENAMENX COPY MOVE MSETNX"
 
 /* These commands have a key after their first argument. */
-#define MULTI_KEY_COMMANDS "MSET MSETNX DEL UNLINK XGROUP " COMBINING_COMMANDS
+#define MULTI_KEY_COMMANDS "MSET MSETEX MSETNX DEL UNLINK XGROUP " COMBINING_COMMANDS
 
 void follower_reset(follower_t *follower)
 {
