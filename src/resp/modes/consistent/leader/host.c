@@ -3,7 +3,7 @@
 #include "store/frontend.h"
 
 #define GUESSED_CALLS       4096u /* A run that has diverged may double its calls, and make this many more. */
-#define GUESSING_MS         20u
+#define GUESSING_MS 20u /* It may also double its time, and take this much longer. */
 #define BYTES_PER_OPERATION 1024u
 
 #define TOO_MANY_CALLS                                                                                                 \
@@ -103,7 +103,8 @@ cake_slice_t cake__host_call(cake__runner_t *runner)
         } else if (host->diverged_count == 0) {
             host->diverged_count = host->call_count;
             host->report.certain_len = host->calls.len;
-            host->cutoff_ns = cake__deadline_ns(runner->context.store->env, GUESSING_MS);
+            host->cutoff_ns = cake__deadline_ns(runner->context.store->env, GUESSING_MS) +
+                              (cake__now_ns(runner->context.store->env) - runner->context.phase.now_ns);
             index_predictions(runner);
         }
         result = host->diverged_count == 0 ? result : predict(host, call);

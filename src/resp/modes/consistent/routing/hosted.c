@@ -20,7 +20,6 @@
 #define LOCKING_READS    4u   /* After so many failed validations, a read locks its keys. */
 #define PATIENT_ROUNDS   8u   /* In this round, a script moves to the shard that gets most of its commands. */
 #define BUNDLE_ROUNDS    32u  /* A bundle gives up after this many rounds. */
-#define LONG_ROUNDS      100u /* A timeout after this many rounds is due to the script, and not to a shard. */
 #define RESERVED_MS      100u /* A reservation lasts this long, plus several times the latest round. */
 
 static void run_host(cake__routing_t *route, cake__shard_verb_t verb);
@@ -139,16 +138,14 @@ static bool has_time_left(cake__routing_t *route)
     }
     if (now_ns(route) - route->start_ns < timeout_ms * CAKE_NS_PER_MS)
         return true;
-    if (rounds < LONG_ROUNDS) {
+    if (rounds <= route->waits + 1) { /* The time has gone into locks or outages. */
         cake__coordinator_fail(route, route->decider, CAKE_ENOTENOUGHNODES);
         return false;
     }
     char text[256];
     const int len = snprintf(text, sizeof text,
-                             "-ERR the script has waited %u times for a reply from another shard, and has not finished "
-                             "within %" PRIu64 " ms; nothing was written. Divide the work, or give the keys the same "
-                             "hash tag\r\n",
-                             rounds, timeout_ms);
+                             "-ERR the command, script or transaction has not finished its work on other shards within %" PRIu64 " ms and %u rounds; nothing was written. Divide the work, or give the keys the same hash tag\r\n",
+timeout_ms, rounds);
     answer_with_error(route, cake__slice(text, (size_t)len));
     return false;
 }
