@@ -1,13 +1,17 @@
 /* Tests of the choice of moves. Each case carries out the moves until the planner is satisfied. */
 #include "resp/modes/consistent/control/balance.h"
+#include "resp/modes/consistent/shards/sampler.h"
 
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
+#include <stdlib.h>
 
 #include <cmocka.h>
 
-#define MOVES_MAX 3000u
+#define MOVES_MAX  3000u
+#define MIB        ((1u << 20) / CAKE__WEIGHT_BYTES)
+#define QUEUE_KEYS 10u
 
 typedef struct {
     cake__shard_plan_t plan;
@@ -15,7 +19,21 @@ typedef struct {
     cake__bucket_weights_t weights;
     unsigned busy_shard; /* This shard takes part in no move, unless the number is 0. */
     unsigned moved;      /* The latest call of settle has moved this many buckets. */
+    uint64_t max_bytes;
+    cake__sampler_t sampler;
+    cake__traffic_t *traffic;
+    uint64_t draws;
 } layout_t;
+
+/* Each member is a number of units per second. */
+typedef struct {
+    unsigned jobs;   /* These units use all keys of the queue, and the key of a job. */
+    unsigned polls;  /* These units use one key of the queue. */
+    unsigned random; /* These units use random_keys random buckets, or one if that number is 0. */
+    unsigned random_keys;
+    unsigned hot; /* So many units use each of the first hot_count buckets. */
+    unsigned hot_count;
+} clients_t;
 
 static void add_shards(layout_t *layout, unsigned count)
 {
@@ -29,12 +47,12 @@ static void settle(layout_t *layout)
 {
     const cake__bucket_maps_t maps = {.dbs = {&layout->map}};
     cake__bucket_weights_t *weights[CAKE_REDIS_DBS_MAX] = {&layout->weights};
-    cake__balance_t balance = {&layout->plan, &maps, weights};
+    cake__balance_t balance = {&layout->plan, &maps, weights, layout->traffic, layout->max_bytes};
     cake__planned_move_t move;
     for (size_t i = 0; i < layout->plan.count; i++)
         balance.may_send[i] = balance.may_receive[i] = i == 0 || i != layout->busy_shard;
     layout->moved = 0;
-    for (unsigned moves = 0; cake__balance_choose(&balance, &move); moves++) {
+    for (unsigned moves = 0; cake__balance_choose(&balance, &move) || cake__balance_spread(&balance, &move); moves++) {
         assert_true(moves < MOVES_MAX);
         for (unsigned bucket = 0; bucket < CAKE__BUCKETS; bucket++) {
             if (!cake__bucket_set_has(&move.buckets, bucket))
@@ -134,6 +152,288 @@ static void full_shards_receive_nothing_while_a_lighter_shard_is_busy(void **sta
     cake__plan_free(&layout.plan);
 }
 
+/* ---- Traffic ----------------------------------------------------------------------------------------------------- */
+
+/* The first buckets of these five shards all belong to the same shard. */
+static void open_layout(layout_t *layout)
+{
+    *layout = (layout_t){.sampler.report.alloc = &cake__libc_alloc};
+    add_shards(layout, 5);
+    for (unsigned bucket = 0; bucket < CAKE__BUCKETS; bucket++) {
+        layout->map.owners[bucket] = (uint16_t)(1 + bucket * 5 / CAKE__BUCKETS);
+        layout->weights.of[bucket] = 1;
+    }
+}
+
+static void close_layout(layout_t *layout)
+{
+    cake__plan_free(&layout->plan);
+    cake__buf_free(&layout->sampler.report);
+    cake__traffic_free(&layout->traffic);
+}
+
+/* Each shard begins with two keys of the queue. */
+static unsigned queue_bucket(unsigned key)
+{
+    return 100 + 100 * key;
+}
+
+static unsigned draw(layout_t *layout, unsigned bound)
+{
+    return (unsigned)(cake__mix64(++layout->draws << 20) % bound);
+}
+
+static void run_units(layout_t *layout, unsigned count, cake__footprint_t fixed, unsigned random_keys)
+{
+    for (size_t i = 0; cake__sampler_find(&layout->sampler, &i, count); i++) {
+        cake__footprint_t footprint = fixed;
+        for (unsigned key = 0; key < random_keys; key++)
+            cake__footprint_add(&footprint, draw(layout, CAKE__BUCKETS));
+        cake__sampler_record(&layout->sampler, &footprint);
+    }
+}
+
+/* Returns how many buckets have moved meanwhile. */
+static unsigned run_clients(layout_t *layout, clients_t clients, unsigned seconds)
+{
+    cake__footprint_t queue = {0};
+    unsigned moved = 0;
+    for (unsigned key = 0; key < QUEUE_KEYS; key++)
+        cake__footprint_add(&queue, queue_bucket(key));
+    for (; seconds > 0; seconds--) {
+        run_units(layout, clients.jobs, queue, 1);
+        for (unsigned key = 0; key < QUEUE_KEYS; key++)
+            run_units(layout, clients.polls / QUEUE_KEYS,
+                      (cake__footprint_t){.count = 1, .buckets = {queue.buckets[key]}}, 0);
+        for (unsigned bucket = 0; bucket < clients.hot_count; bucket++)
+            run_units(layout, clients.hot, (cake__footprint_t){.count = 1, .buckets = {(uint16_t)bucket}}, 0);
+        run_units(layout, clients.random, (cake__footprint_t){0}, (unsigned)cake__max_u64(clients.random_keys, 1));
+        cake__traffic_add(&layout->traffic, &cake__libc_alloc, cake__buf_slice(&layout->sampler.report));
+        cake__sampler_restart(&layout->sampler);
+        cake__traffic_review(layout->traffic);
+        settle(layout);
+        moved += layout->moved;
+    }
+    return moved;
+}
+
+static unsigned count_queue_shards(const layout_t *layout)
+{
+    unsigned shards = 0;
+    for (unsigned key = 0; key < QUEUE_KEYS; key++)
+        shards |= 1u << layout->map.owners[queue_bucket(key)];
+    return (unsigned)__builtin_popcount(shards);
+}
+
+static void assert_even_loads(const layout_t *layout)
+{
+    for (unsigned shard = 1; shard <= 5; shard++)
+        assert_in_range(load_of(layout, shard), CAKE__BUCKETS / 5, CAKE__BUCKETS / 5 + 1);
+}
+
+static void the_fixed_keys_of_a_queue_gather_and_stay(void **state)
+{
+    static const clients_t cases[] = {{.jobs = 100}, {.jobs = 50000}, {.jobs = 1000, .polls = 20000, .random = 50000}};
+    for (size_t i = 0; i < CAKE_COUNT_OF(cases); i++) {
+        layout_t layout;
+        open_layout(&layout);
+        assert_in_range(run_clients(&layout, cases[i], 10), 16, 20);
+        assert_int_equal(count_queue_shards(&layout), 1);
+        assert_even_loads(&layout);
+        assert_int_equal(run_clients(&layout, cases[i], 100), 0);
+        assert_int_equal(run_clients(&layout, (clients_t){0}, 300), 0);
+        assert_null(cake__traffic_usage(layout.traffic, 0));
+        close_layout(&layout);
+    }
+}
+
+static void random_keys_cause_no_moves(void **state)
+{
+    static const unsigned key_counts[] = {1, 2, 10, CAKE__FOOTPRINT_MAX, 200};
+    for (size_t i = 0; i < CAKE_COUNT_OF(key_counts); i++) {
+        for (unsigned rate = 30; rate <= 300000; rate *= 10) {
+            layout_t layout;
+            open_layout(&layout);
+            assert_int_equal(run_clients(&layout, (clients_t){.random = rate, .random_keys = key_counts[i]}, 30), 0);
+            close_layout(&layout);
+        }
+    }
+}
+
+static void bursts_and_rare_units_cause_no_moves(void **state)
+{
+    layout_t layout;
+    open_layout(&layout);
+    assert_int_equal(run_clients(&layout, (clients_t){.hot = 20000, .hot_count = 4}, 2), 0);
+    assert_int_equal(run_clients(&layout, (clients_t){0}, 200), 0);
+    assert_int_equal(run_clients(&layout, (clients_t){.jobs = 5000}, 2), 0);
+    assert_int_equal(run_clients(&layout, (clients_t){.polls = 200}, 100), 0);
+    assert_int_equal(run_clients(&layout, (clients_t){.jobs = 50, .polls = 10000}, 60), 0);
+    assert_int_equal(run_clients(&layout, (clients_t){0}, 200), 0);
+    assert_int_equal(run_clients(&layout, (clients_t){.jobs = 4}, 100), 0);
+    close_layout(&layout);
+}
+
+static void a_weakened_group_moves_as_a_whole(void **state)
+{
+    layout_t layout;
+    open_layout(&layout);
+    (void)run_clients(&layout, (clients_t){.jobs = 500}, 10);
+    (void)run_clients(&layout, (clients_t){.jobs = 100, .polls = 14000}, 100);
+    for (unsigned leaving = 0; leaving < 3; leaving++) {
+        const uint16_t owner = layout.map.owners[queue_bucket(0)];
+        layout.plan.shards[owner].is_leaving = true;
+        settle(&layout);
+        assert_int_equal(load_of(&layout, owner), 0);
+        assert_int_equal(count_queue_shards(&layout), 1);
+        assert_int_not_equal(cake__traffic_usage(layout.traffic, 0)->next[queue_bucket(0)], 0);
+    }
+    close_layout(&layout);
+}
+
+static void a_new_shard_receives_cold_buckets(void **state)
+{
+    layout_t layout;
+    open_layout(&layout);
+    for (unsigned bucket = 0; bucket < CAKE__BUCKETS; bucket++)
+        layout.map.owners[bucket] = 1;
+    layout.busy_shard = 1;
+    (void)run_clients(&layout, (clients_t){.jobs = 100}, 10);
+    for (unsigned bucket = 0; bucket < queue_bucket(0); bucket++)
+        layout.map.owners[bucket] = 2;
+    layout.busy_shard = 0;
+    settle(&layout);
+    assert_even_loads(&layout);
+    for (unsigned key = 0; key < QUEUE_KEYS; key++)
+        assert_int_equal(layout.map.owners[queue_bucket(key)], 1);
+    close_layout(&layout);
+}
+
+static void a_group_gathers_at_its_largest_key_unless_it_is_too_large(void **state)
+{
+    const clients_t clients = {.jobs = 100};
+    layout_t layout;
+    open_layout(&layout);
+    layout.weights.of[queue_bucket(7)] = 1000 * MIB;
+    layout.weights.of[queue_bucket(1)] = 100 * MIB;
+    for (unsigned key = 4; key < 6; key++)
+        layout.weights.of[queue_bucket(key)] = 50 * MIB;
+    settle(&layout);
+    const uint16_t owner = layout.map.owners[queue_bucket(7)];
+    assert_int_equal(run_clients(&layout, clients, 10), 0);
+    layout.weights.of[queue_bucket(1)] = 1;
+    (void)run_clients(&layout, clients, 1);
+    assert_int_equal(count_queue_shards(&layout), 1);
+    assert_int_equal(layout.map.owners[queue_bucket(0)], owner);
+    layout.weights.of[queue_bucket(1)] = 100 * MIB;
+    assert_int_equal(run_clients(&layout, clients, 1), 0);
+    layout.weights.of[queue_bucket(1)] = 1000 * MIB;
+    (void)run_clients(&layout, clients, 1);
+    assert_int_not_equal(layout.map.owners[queue_bucket(1)], layout.map.owners[queue_bucket(7)]);
+    close_layout(&layout);
+}
+
+static void full_shards_receive_no_groups_and_no_hot_buckets(void **state)
+{
+    const clients_t clients = {.jobs = 100, .hot = 2000, .hot_count = 2};
+    layout_t layout;
+    open_layout(&layout);
+    layout.max_bytes = 1u << 30;
+    for (unsigned shard = 1; shard <= 5; shard++)
+        layout.plan.shards[shard].report.bytes = layout.max_bytes;
+    assert_int_equal(run_clients(&layout, clients, 20), 0);
+    layout.plan.shards[4].report.bytes = 0;
+    (void)run_clients(&layout, clients, 1);
+    assert_int_equal(count_queue_shards(&layout), 1);
+    assert_int_equal(layout.map.owners[queue_bucket(0)], 4);
+    close_layout(&layout);
+}
+
+static void hot_buckets_spread_over_the_shards_and_stay(void **state)
+{
+    for (unsigned count = 5; count <= 200; count *= 6) {
+        const clients_t clients = {.hot = 30000 / count, .hot_count = count, .random = 2000};
+        unsigned counts[6] = {0};
+        layout_t layout;
+        open_layout(&layout);
+        (void)run_clients(&layout, clients, 40);
+        assert_even_loads(&layout);
+        for (unsigned bucket = 0; bucket < count; bucket++)
+            counts[layout.map.owners[bucket]]++;
+        for (unsigned shard = 1; shard <= 5; shard++)
+            assert_in_range(counts[shard], 1, count / 5 * 4 / 3);
+        assert_int_equal(run_clients(&layout, clients, 200), 0);
+        close_layout(&layout);
+    }
+}
+
+static void a_single_hot_bucket_and_a_calm_shard_cause_no_moves(void **state)
+{
+    static const clients_t cases[] = {{.hot = 20000, .hot_count = 1},
+                                      {.hot = 2000, .hot_count = 1, .random = 2000},
+                                      {.hot = 5000, .hot_count = 1, .random = 50000},
+                                      {.hot = 300, .hot_count = 4, .random = 50000},
+                                      {.hot = 200, .hot_count = 4}};
+    for (size_t i = 0; i < CAKE_COUNT_OF(cases); i++) {
+        layout_t layout;
+        open_layout(&layout);
+        assert_int_equal(run_clients(&layout, cases[i], 100), 0);
+        close_layout(&layout);
+    }
+}
+
+/* The shard of the huge bucket is the idlest, but would give every further bucket away again. */
+static void hot_buckets_avoid_a_shard_that_cannot_keep_them(void **state)
+{
+    layout_t layout;
+    open_layout(&layout);
+    layout.weights.of[300] = 1000 * MIB;
+    settle(&layout);
+    (void)run_clients(&layout, (clients_t){.hot = 3000, .hot_count = 30}, 40);
+    assert_int_equal(run_clients(&layout, (clients_t){.hot = 3000, .hot_count = 30}, 40), 0);
+    assert_in_range(load_of(&layout, layout.map.owners[300]), 1000 * MIB, 1000 * MIB + 10);
+    close_layout(&layout);
+}
+
+static void the_reports_stay_small_and_the_rates_right(void **state)
+{
+    for (unsigned rate = 1000; rate <= 1000000; rate *= 10) {
+        layout_t layout;
+        open_layout(&layout);
+        (void)run_clients(&layout, (clients_t){.hot = rate, .hot_count = 1}, 80);
+        assert_in_range(layout.sampler.report.capacity, 1, 2 * CAKE__SAMPLES_BYTES);
+        assert_in_range(cake__traffic_usage(layout.traffic, 0)->rates[0] / CAKE__RATE_SCALE, rate / 10 * 9, rate);
+        close_layout(&layout);
+    }
+}
+
+static void a_chain_of_bonds_forms_groups_of_a_limited_size(void **state)
+{
+    layout_t layout;
+    unsigned size = 1;
+    open_layout(&layout);
+    for (unsigned second = 0; second < 30; second++) {
+        for (uint16_t bucket = 1; bucket < 500; bucket++)
+            run_units(&layout, 50, (cake__footprint_t){.count = 2, .buckets = {(uint16_t)(bucket - 1), bucket}}, 0);
+        (void)run_clients(&layout, (clients_t){0}, 1);
+    }
+    for (unsigned bucket = 0; (bucket = cake__traffic_usage(layout.traffic, 0)->next[bucket]) != 0;)
+        size++;
+    assert_in_range(size, 2, CAKE__GROUP_BUCKETS);
+    assert_even_loads(&layout);
+    close_layout(&layout);
+}
+
+static void malformed_reports_are_ignored(void **state)
+{
+    static const uint8_t reports[][5] = {{8, CAKE_REDIS_DBS_MAX, 1, 0, 0}, {8, 0, 1, 0, 4}, {8, 0, 2, 0, 0}};
+    cake__traffic_t *traffic = NULL;
+    for (size_t i = 0; i < CAKE_COUNT_OF(reports); i++)
+        cake__traffic_add(&traffic, &cake__libc_alloc, cake__slice(reports[i], sizeof reports[i]));
+    assert_null(cake__traffic_usage(traffic, 0));
+    cake__traffic_free(&traffic);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -142,6 +442,20 @@ int main(void)
         cmocka_unit_test(uneven_buckets_are_balanced_by_size),
         cmocka_unit_test(a_huge_bucket_gets_a_shard_of_its_own),
         cmocka_unit_test(full_shards_receive_nothing_while_a_lighter_shard_is_busy),
+        cmocka_unit_test(the_fixed_keys_of_a_queue_gather_and_stay),
+        cmocka_unit_test(random_keys_cause_no_moves),
+        cmocka_unit_test(bursts_and_rare_units_cause_no_moves),
+        cmocka_unit_test(a_weakened_group_moves_as_a_whole),
+        cmocka_unit_test(a_new_shard_receives_cold_buckets),
+        cmocka_unit_test(a_group_gathers_at_its_largest_key_unless_it_is_too_large),
+        cmocka_unit_test(full_shards_receive_no_groups_and_no_hot_buckets),
+        cmocka_unit_test(hot_buckets_spread_over_the_shards_and_stay),
+        cmocka_unit_test(a_single_hot_bucket_and_a_calm_shard_cause_no_moves),
+        cmocka_unit_test(hot_buckets_avoid_a_shard_that_cannot_keep_them),
+        cmocka_unit_test(the_reports_stay_small_and_the_rates_right),
+        cmocka_unit_test(a_chain_of_bonds_forms_groups_of_a_limited_size),
+        cmocka_unit_test(malformed_reports_are_ignored),
     };
+    cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

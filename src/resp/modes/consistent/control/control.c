@@ -4,6 +4,8 @@
 #include "node/fanout.h"
 #include "store/frontend.h"
 
+#define SAMPLES_MS (CAKE__REVIEW_MS / 2) /* Every review of the planner then finds a report of each busy node. */
+
 /* The local replica may have a newer plan than this node has fetched. */
 static bool may_have_shards(const cake__consistent_t *consistent)
 {
@@ -51,6 +53,42 @@ static void follow_own_moves(cake__shard_t *shard)
     }
 }
 
+static void count_samples(cake__consistent_t *consistent, cake_slice_t report)
+{
+    if (consistent->sharding.planner.since_ns != 0 && !consistent->sharding.is_stopped)
+        cake__traffic_add(&consistent->sharding.planner.traffic, consistent->alloc, report);
+}
+
+void cake__control_serve_samples(cake_rpc_call_t *call, cake__consistent_t *consistent)
+{
+    count_samples(consistent, cake_rpc_body(call));
+    (void)cake_rpc_reply(call, NULL, 0);
+}
+
+static void on_samples_sent(cake_reply_t *reply, void *arg)
+{
+    cake_reply_free(reply);
+}
+
+/* A lost report is not repeated, and a node without samples sends none. */
+static void send_samples(cake__consistent_t *consistent)
+{
+    cake__sampler_t *sampler = &consistent->sharding.sampler;
+    cake_store_t *store = consistent->store;
+    if (cake__now_ns(store->env) < sampler->report_ns)
+        return;
+    const cake_slice_t report = cake__buf_slice(&sampler->report);
+    const uint16_t planner =
+        report.len == 0 || sampler->report.err != 0 ? 0 : cake__executor_leader(&consistent->home.executor);
+    if (planner == store->node->id)
+        count_samples(consistent, report);
+    else if (planner != 0 && cake__node_understands(store->node, planner, CAKE__FEATURE_CROSS_SHARD))
+        (void)cake__store_call_path(store, planner, "/" CAKE__RESP_SERVICE "/samples", &report, 1, CAKE__REVIEW_MS,
+                                    on_samples_sent, NULL, NULL);
+    sampler->report_ns = cake__deadline_ns(store->env, SAMPLES_MS);
+    cake__sampler_restart(sampler);
+}
+
 void cake__control_tick(cake__consistent_t *consistent)
 {
     cake__sharding_t *sharding = &consistent->sharding;
@@ -74,6 +112,7 @@ void cake__control_tick(cake__consistent_t *consistent)
         cake__shards_refresh(consistent);
     CAKE__SHARDS_FOR_EACH(shard, sharding)
     cake__settlement_tick(shard);
+    send_samples(consistent);
     cake__planner_tick(consistent);
     CAKE_LIST_FOR_EACH_SAFE(link, &sharding->shards)
     {
@@ -94,6 +133,7 @@ void cake__control_stop(cake__consistent_t *consistent)
         cake__fanout_cancel(consistent->sharding.owners->roll.fanout);
         cake__settlement_repeat_calls(consistent);
     }
+    cake__traffic_free(&consistent->sharding.planner.traffic);
     cake__shards_stop(consistent);
     cake__routes_stop(consistent);
     cake__shard_locker.unlock(&consistent->home.executor, NULL, NULL);

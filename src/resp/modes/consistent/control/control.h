@@ -3,7 +3,8 @@
  *   control.c    the periodic work, and shutdown               resolver.c     finishing interrupted transactions
  *   planner.c    deciding which shards exist, and the moves    settlement.c   the start of a new or rescued group
  *   balance.h    choosing the next move                        losses.c       lost buckets: recovery and health
- *   mover.c      driving a move                                disputes.c     buckets with two owners */
+ *   mover.c      driving a move                                disputes.c     buckets with two owners
+ *   traffic.h    the rates of buckets, and their groups */
 #ifndef CAKE_RESP_MODES_CONSISTENT_CONTROL_CONTROL_H
 #define CAKE_RESP_MODES_CONSISTENT_CONTROL_CONTROL_H
 
@@ -15,6 +16,8 @@
 
 /* control.c */
 void cake__control_tick(cake__consistent_t *consistent);
+/* Receives the report of another node's sampler (shards/sampler.h). */
+void cake__control_serve_samples(cake_rpc_call_t *call, cake__consistent_t *consistent);
 /* Also detaches the shards, and fails all routes. */
 void cake__control_stop(cake__consistent_t *consistent);
 

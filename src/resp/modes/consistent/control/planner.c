@@ -11,6 +11,7 @@
 #define ANNOUNCE_MS 1500u  /* All nodes know a new shard, and listen to it, before it receives buckets. */
 #define REST_MS     1000u  /* A target rests this long after a failed move, or ten times as long if it is full. */
 #define RETIRE_MS   15000u /* The requests that were on their way to an emptied shard have ended after this time. */
+#define SPREAD_MS   5000u  /* The moves that spread the commands start at least this far apart. */
 
 static bool has_passed(const cake__consistent_t *consistent, uint64_t since_ns, uint64_t delay_ms)
 {
@@ -20,6 +21,15 @@ static bool has_passed(const cake__consistent_t *consistent, uint64_t since_ns, 
 static bool has_reported(const cake__shard_t *shard)
 {
     return shard != NULL && shard->reported_ns != 0 && !has_passed(shard->consistent, shard->reported_ns, FRESH_MS);
+}
+
+/* No shard may take part in a move yet. */
+static cake__balance_t describe_balance(const cake__consistent_t *consistent, const cake__shard_plan_t *plan)
+{
+    const cake__sharding_t *sharding = &consistent->sharding;
+    const uint64_t max_bytes = consistent->status.settings[CAKE__SETTING_MAX_MEMORY];
+    return (cake__balance_t){plan, &sharding->maps, sharding->planner.weights, sharding->planner.traffic,
+                             max_bytes == 0 ? 0 : cake__max_u64(max_bytes / cake__max_u64(plan->memory_share, 1), 1)};
 }
 
 /* ---- Surveys ----------------------------------------------------------------------------------------------------- */
@@ -197,7 +207,8 @@ static bool is_balanced(const cake__consistent_t *consistent, const cake__shard_
         if (!has_reported(shard) || shard->report.moving_buckets != 0 || shard->report.is_sweeping)
             return false;
     }
-    return cake__balance_count_misplaced(plan, &sharding->maps, sharding->planner.weights) == 0;
+    const cake__balance_t balance = describe_balance(consistent, plan);
+    return cake__balance_count_misplaced(&balance) == 0;
 }
 
 /* The limit of a shard falls only after the moves. Otherwise a new node would make the old shards evict keys. */
@@ -294,7 +305,7 @@ static void on_stored(int err, const cake__shard_verdict_t *verdict, void *arg)
 /* The count includes the shares of the new nodes that still wait for their shards. */
 static uint32_t count_misplaced(const cake__consistent_t *consistent, const cake__shard_plan_t *plan)
 {
-    const cake__sharding_t *sharding = &consistent->sharding;
+    const cake__balance_t balance = describe_balance(consistent, plan);
     const size_t buckets = CAKE__BUCKETS * (size_t)__builtin_popcount(plan->wanted_dbs);
     size_t nodes = 0, waiting = 0;
     CAKE__GROUP_PEERS_FOR_EACH(peer, consistent->groups)
@@ -304,7 +315,7 @@ static uint32_t count_misplaced(const cake__consistent_t *consistent, const cake
         nodes += is_served || is_waiting;
         waiting += is_waiting;
     }
-    const size_t misplaced = cake__balance_count_misplaced(plan, &sharding->maps, sharding->planner.weights);
+    const size_t misplaced = cake__balance_count_misplaced(&balance);
     return (uint32_t)cake__max_u64(misplaced, waiting == 0 ? 0 : buckets * waiting / nodes);
 }
 
@@ -412,12 +423,24 @@ static bool may_receive(const cake__shard_t *shard, const cake__planned_shard_t 
                                             has_passed(consistent, shard->attached_ns, ANNOUNCE_MS)));
 }
 
+static void spread_commands(cake__consistent_t *consistent, const cake__balance_t *balance)
+{
+    cake__planner_t *planner = &consistent->sharding.planner;
+    cake__planned_move_t move;
+    if (!has_passed(consistent, planner->spread_ns, 0))
+        return;
+    const bool has_move = cake__balance_spread(balance, &move);
+    planner->spread_ns = cake__deadline_ns(consistent->store->env, has_move ? SPREAD_MS : CAKE__REVIEW_MS);
+    if (has_move)
+        cake__shard_survey(cake__shards_find(consistent, balance->plan->shards[move.source].number), &move);
+}
+
 /* A shard takes part in one move at a time, so the buckets of the others are known. */
 static void order_moves(cake__consistent_t *consistent)
 {
     const cake__shard_plan_t *plan = &consistent->sharding.plan;
-    cake__balance_t balance = {plan, &consistent->sharding.maps, consistent->sharding.planner.weights};
-    bool *senders = balance.may_send, *receivers = balance.may_receive;
+    cake__balance_t balance = describe_balance(consistent, plan);
+    bool *senders = balance.may_send, *receivers = balance.may_receive, is_moving = false;
     cake__planned_move_t move;
     for (size_t i = 0; i < plan->count; i++) {
         const cake__shard_t *shard = cake__shards_find(consistent, plan->shards[i].number);
@@ -431,13 +454,17 @@ static void order_moves(cake__consistent_t *consistent)
     CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
     {
         const cake__planned_shard_t *target = cake__plan_find(plan, (uint16_t)shard->report.move_target);
-        if (has_reported(shard) && shard->report.moving_buckets != 0 && target != NULL)
+        if (has_reported(shard) && shard->report.moving_buckets != 0 && target != NULL) {
             senders[target - plan->shards] = receivers[target - plan->shards] = false;
+            is_moving = true;
+        }
     }
-    while (cake__balance_choose(&balance, &move)) {
+    for (; cake__balance_choose(&balance, &move); is_moving = true) {
         senders[move.source] = receivers[move.source] = senders[move.target] = receivers[move.target] = false;
         cake__shard_survey(cake__shards_find(consistent, plan->shards[move.source].number), &move);
     }
+    if (!is_moving)
+        spread_commands(consistent, &balance);
 }
 
 static void survey_shards(cake__consistent_t *consistent)
@@ -460,10 +487,15 @@ void cake__planner_tick(cake__consistent_t *consistent)
     if (cake__executor_leader(&consistent->home.executor) != consistent->store->node->id ||
         consistent->home.holdings.unsettled_ms != 0) {
         planner->since_ns = 0;
+        cake__traffic_free(&planner->traffic);
         return;
     }
     if (planner->since_ns == 0)
         planner->since_ns = cake__now_ns(consistent->store->env);
+    if (has_passed(consistent, planner->reviewed_ns, CAKE__REVIEW_MS)) {
+        planner->reviewed_ns = cake__now_ns(consistent->store->env);
+        cake__traffic_review(planner->traffic);
+    }
     if (sharding->polled_ns < planner->since_ns || replicas == 0)
         return;
     if (sharding->plan.count > 1 && sharding->owners->roll.started_ns < planner->since_ns)

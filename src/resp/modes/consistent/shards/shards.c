@@ -490,6 +490,7 @@ int cake__shards_init(cake__consistent_t *consistent, uint32_t option_dbs, const
     sharding->option_dbs = option_dbs;
     sharding->callbacks = callbacks;
     sharding->polled.alloc = sharding->plan.alloc = sharding->maps.alloc = consistent->alloc;
+    sharding->sampler.report.alloc = consistent->alloc;
     cake__list_init(&sharding->shards);
     cake__list_init(&sharding->released);
     cake__list_init(&sharding->routes);
@@ -516,6 +517,7 @@ void cake__shards_free(cake__consistent_t *consistent)
     cake__owners_free(consistent);
     cake__weights_free(sharding->planner.weights, consistent->alloc);
     cake__map_free(&sharding->by_number);
+    cake__buf_free(&sharding->sampler.report);
     cake__buf_free(&sharding->polled);
     cake__plan_free(&sharding->plan);
     cake__bucket_maps_free(&sharding->maps);

@@ -1,8 +1,8 @@
 /* shards.h: a node's view of the shards. docs/internals/sharding.md has the design.
  *
- *   shards.c         finding the shards, and sending envelopes    owners.h   ownership after a loss of replicas
- *   announce.h       telling all nodes of a move                  units.c    the health of the groups
- *   catalog_sync.c   sending the scripts and settings to the shards
+ *   shards.c         finding the shards, and sending envelopes        owners.h   ownership after a loss of replicas
+ *   announce.h       telling all nodes of a move                      units.c    the health of the groups
+ *   catalog_sync.c   sending the scripts and settings to the shards   sampler.h  which buckets the clients use
  *
  * The home group is the shard with the number 0, and the only one unless a database is sharded. Other code refers to a
  * shard by its number, because the struct is freed when the shard is deleted. Everything runs on the event loop
@@ -19,6 +19,7 @@
 #include "resp/modes/consistent/formats/envelope.h"
 #include "resp/modes/consistent/formats/plan.h"
 #include "resp/modes/consistent/leader/runner.h"
+#include "resp/modes/consistent/shards/sampler.h"
 
 #define CAKE__SEEN_SCRIPTS 128u
 #define CAKE__PLAN_POLL_MS 500u
@@ -129,6 +130,9 @@ typedef struct cake__planner {
     uint64_t report_ns;  /* The planner publishes the reports again at this time. */
     uint64_t ring_stamp; /* The members in the plan are right for the nodes that have this hash. */
     cake__bucket_weights_t *weights[CAKE_REDIS_DBS_MAX];
+    struct cake__traffic *traffic; /* The pointer is NULL until the first samples arrive (control/traffic.h). */
+    uint64_t reviewed_ns;          /* The planner has last reviewed the traffic at this time. */
+    uint64_t spread_ns;            /* The planner looks for a move that spreads the commands at this time. */
 } cake__planner_t;
 
 /* A backup through this node holds the lock in `route`, or waits for `done` (locker.c). */
@@ -166,6 +170,7 @@ typedef struct cake__sharding {
     uint64_t polled_ns;  /* The plan is from a poll that began at this time. */
     uint64_t listing_ns; /* The node looks for local replicas of shards again at this time. */
     cake__planner_t planner;
+    cake__sampler_t sampler;
     cake__backup_lock_t backup_lock;
 
     uint64_t catalog_version; /* This node has last sent this version of the catalog to all shards. */
