@@ -260,6 +260,20 @@ static void random_keys_cause_no_moves(void **state)
     }
 }
 
+/* Each pair has enough samples, but only a small part of the units of the journal. */
+static void a_key_binds_none_of_many_partners(void **state)
+{
+    layout_t layout;
+    open_layout(&layout);
+    for (unsigned second = 0; second < 30; second++) {
+        for (uint16_t account = 1; account <= 40; account++)
+            run_units(&layout, 50, (cake__footprint_t){.count = 2, .buckets = {0, (uint16_t)(25 * account)}}, 0);
+        (void)run_clients(&layout, (clients_t){0}, 1);
+        assert_int_equal(cake__traffic_usage(layout.traffic, 0)->next[0], 0);
+    }
+    close_layout(&layout);
+}
+
 static void bursts_and_rare_units_cause_no_moves(void **state)
 {
     layout_t layout;
@@ -271,6 +285,31 @@ static void bursts_and_rare_units_cause_no_moves(void **state)
     assert_int_equal(run_clients(&layout, (clients_t){.jobs = 50, .polls = 10000}, 60), 0);
     assert_int_equal(run_clients(&layout, (clients_t){0}, 200), 0);
     assert_int_equal(run_clients(&layout, (clients_t){.jobs = 4}, 100), 0);
+    close_layout(&layout);
+}
+
+static void an_idle_group_stays_scattered(void **state)
+{
+    layout_t layout;
+    open_layout(&layout);
+    layout.plan.sharded_dbs = 0;
+    (void)run_clients(&layout, (clients_t){.jobs = 500}, 10);
+    layout.plan.sharded_dbs = 1;
+    assert_int_equal(run_clients(&layout, (clients_t){0}, 100), 0);
+    close_layout(&layout);
+}
+
+static void a_unit_with_too_many_keys_binds_no_buckets(void **state)
+{
+    cake__footprint_t footprint = {0};
+    layout_t layout;
+    open_layout(&layout);
+    for (unsigned key = 0; key <= CAKE__FOOTPRINT_MAX; key++)
+        cake__footprint_add(&footprint, 40 * key);
+    for (unsigned second = 0; second < 10; second++) {
+        run_units(&layout, 100, footprint, 0);
+        assert_int_equal(run_clients(&layout, (clients_t){0}, 1), 0);
+    }
     close_layout(&layout);
 }
 
@@ -444,7 +483,10 @@ int main(void)
         cmocka_unit_test(full_shards_receive_nothing_while_a_lighter_shard_is_busy),
         cmocka_unit_test(the_fixed_keys_of_a_queue_gather_and_stay),
         cmocka_unit_test(random_keys_cause_no_moves),
+        cmocka_unit_test(a_key_binds_none_of_many_partners),
         cmocka_unit_test(bursts_and_rare_units_cause_no_moves),
+        cmocka_unit_test(an_idle_group_stays_scattered),
+        cmocka_unit_test(a_unit_with_too_many_keys_binds_no_buckets),
         cmocka_unit_test(a_weakened_group_moves_as_a_whole),
         cmocka_unit_test(a_new_shard_receives_cold_buckets),
         cmocka_unit_test(a_group_gathers_at_its_largest_key_unless_it_is_too_large),

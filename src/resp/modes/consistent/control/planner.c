@@ -11,7 +11,7 @@
 #define ANNOUNCE_MS 1500u  /* All nodes know a new shard, and listen to it, before it receives buckets. */
 #define REST_MS     1000u  /* A target rests this long after a failed move, or ten times as long if it is full. */
 #define RETIRE_MS   15000u /* The requests that were on their way to an emptied shard have ended after this time. */
-#define SPREAD_MS   5000u  /* The moves that spread the commands start at least this far apart. */
+#define SPREAD_MS   2000u  /* The moves that spread the commands start at least this far apart. */
 
 static bool has_passed(const cake__consistent_t *consistent, uint64_t since_ns, uint64_t delay_ms)
 {
