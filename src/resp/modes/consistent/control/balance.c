@@ -3,7 +3,7 @@
 #define MOVE_BUCKETS    256u /* A move has at most this many buckets, so a failure wastes little. */
 #define TOLERANCE_PARTS 25
 #define SMALL_BYTES     (64u << 20) /* A group of this size may be gathered even if it exceeds a share. */
-#define MEMORY_PARTS    16u /* A group may use this fraction of a shard's memory, and an optional move leaves it free. */
+#define MEMORY_PARTS    16u         /* A group may use this part of the memory limit. Optional moves leave it free. */
 #define HOT_RATE        (INT64_C(8) * CAKE__RATE_SCALE) /* The samples cannot tell lower rates apart. */
 #define BUSY_RATE       (INT64_C(1000) * CAKE__RATE_SCALE)
 #define GAIN_PARTS      8
