@@ -1,6 +1,7 @@
 /* This target passes arbitrary bytes to the decoders of the consistent databases: effects, snapshots, items, and the
  * messages of shards. A dataset that has accepted the bytes must survive saving and loading, and a decoded message must
  * survive encoding. */
+#include "resp/modes/consistent/control/traffic.h"
 #include "resp/modes/consistent/leader/shard_state.h"
 #include "resp/protocol/reply_reader.h"
 #include "types/dataset/checksum.h"
@@ -123,6 +124,9 @@ static void check_plan(cake_slice_t bytes)
     cake__bucket_weights_t *weights[CAKE_REDIS_DBS_MAX] = {NULL};
     cake__reader_t reader = cake__reader(bytes.data, bytes.len);
     cake__shard_report_decode(&reader, &(cake__shard_report_t){0});
+    cake__traffic_t *traffic = NULL;
+    cake__traffic_add(&traffic, &cake__libc_alloc, bytes);
+    cake__traffic_free(&traffic);
     cake__weights_merge(weights, &cake__libc_alloc, bytes);
     (void)cake__bucket_maps_merge(&maps, bytes);
     if (cake__plan_decode(bytes, &plan) == 0) {

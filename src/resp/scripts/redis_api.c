@@ -112,6 +112,8 @@ static bool run(lua_State *lua, cake__resp_call_t *call)
     if (!ops->admit(call)) {
         if (call->txn->err == CAKE__PAUSED)
             cake__script_abort(lua, "the script has to wait for a write");
+        if (call->txn->err != 0 && call->reply.out->len == 0) /* A shard refuses a command without a reply. */
+            cake__script_abort(lua, "a command in the script failed");
         return false;
     }
     if (cake__has_flag(call, CMD_WRITE) && !cake__require_atomic(call))

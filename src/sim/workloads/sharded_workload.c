@@ -8,6 +8,7 @@
 #define CALM_BUDGET      256u /* A lower budget slows the nodes so much that requests can time out without any fault. */
 #define REPLACE_AFTER_NS (300 * CAKE__SECOND_NS) /* By default, the shard of a lost node stays for this long. */
 #define SETTLING_NS      (120 * CAKE__SECOND_NS)
+#define EXAGGERATION     64u
 #define MOVING_MESSAGES  2000u /* The moves of a shard send at most this many messages, one after the other. */
 
 static uint32_t draw_below(const cake__consistent_run_t *run, uint64_t bound)
@@ -114,6 +115,8 @@ static void continue_rolling_restart(cake__consistent_run_t *run, cake__trial_no
 
 void cake__sharded_step(cake__consistent_run_t *run, cake__trial_node_t *node)
 {
+    /* The clients are too slow to make the planner gather or spread buckets, so half of the runs exaggerate them. */
+    run->ports[node->id - 1]->consistent.sharding.sampler.exaggeration = run->sharded->salt % 2 * EXAGGERATION;
     cake__check_owners(run);
     if (run->sharded->uses_api && run->bursts_left > 0 && cake__may_send_more(run) && draw_below(run, 3) == 0)
         cake__send_api_request(run, node);

@@ -2,6 +2,7 @@
 #include "register/registers.h"
 #include "resp/modes/consistent/shards/owners.h"
 #include "resp/modes/consistent/routing/roaming.h"
+#include "resp/modes/consistent/routing/sampling.h"
 #include "resp/modes/consistent/leader/runner.h"
 #include "store/frontend.h"
 
@@ -509,7 +510,9 @@ int cake__route_start(cake__consistent_t *consistent, const cake__item_t *item, 
     route->caller = *caller;
     route->item.suits_replica = item->suits_replica;
     route->item.staleness = item->staleness;
-    cake__route_launch(route, cake__pipeline_start(route) ? cake__pipeline_step : cake__coordinator_start);
+    const bool is_pipeline = cake__pipeline_start(route);
+    cake__route_sample(route);
+    cake__route_launch(route, is_pipeline ? cake__pipeline_step : cake__coordinator_start);
     return 0;
 }
 
