@@ -233,7 +233,7 @@ static void units_on_the_same_keys_stay_together_while_a_key_is_locked(void **st
     test_close(&site.test);
 }
 
-/* The script uses a key of another slot, which undoes the whole transaction that contains the script. */
+/* The script exceeds its memory limit, which undoes the whole transaction that contains the script. */
 static void a_script_that_is_undone_fails_only_its_own_unit(void **state)
 {
     site_t site;
@@ -241,9 +241,9 @@ static void a_script_that_is_undone_fails_only_its_own_unit(void **state)
     const test_key_t a = key_on(&site, 2, 0), b = key_on(&site, 3, 0);
     test_pipeline_t *pipeline = new_pipeline(&site);
     queue_command(pipeline, "MSET %s 1 %s 1", a.text, b.text);
-    queue_command(pipeline, "EVAL return(redis.call([[INCR]],[[elsewhere]])) 1 %s", a.text);
+    queue_command(pipeline, "EVAL return(string.rep([[x]],1e9)) 1 %s", a.text);
     queue_command(pipeline, "INCR %s", b.text);
-    assert_replies(&site, pipeline, "+OK;-CROSSSLOT a script or SORT has used a k;:2;");
+    assert_replies(&site, pipeline, "+OK;-ERR the script exceeded the memory limi;:2;");
     test_close(&site.test);
 }
 

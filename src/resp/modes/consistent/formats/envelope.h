@@ -173,7 +173,7 @@ typedef struct cake__shard_verdict {
         uint64_t key_hash;   /* A key with this hash is locked. */
         uint64_t offset;     /* The piece starts at this offset of the stream. Version 0.4.0 always reports 0. */
     };
-    uint64_t script_id; /* This script has roamed, unless the ID is 0. */
+    uint64_t script_id; /* This script has roamed, unless the ID is 0. A host lists its u16 buckets in `data`. */
     cake_slice_t data;
     cake_slice_t result;
 } cake__shard_verdict_t;

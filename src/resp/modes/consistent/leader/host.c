@@ -3,7 +3,8 @@
 #include "store/frontend.h"
 
 #define GUESSED_CALLS       4096u /* A run that has diverged may double its calls, and make this many more. */
-#define GUESSING_MS 20u /* It may also double its time, and take this much longer. */
+#define GUESSING_MS         20u   /* It may also double its time, and take this much longer. */
+#define REPORTED_BUCKETS    32u   /* The planner binds no buckets of such a wide unit. */
 #define BYTES_PER_OPERATION 1024u
 
 #define TOO_MANY_CALLS                                                                                                 \
@@ -269,6 +270,39 @@ void cake__host_begin_unit(cake__runner_t *runner)
     host->is_killed = host->had_copies = false;
 }
 
+static void add_bucket(cake__buf_t *buckets, cake_slice_t key)
+{
+    const unsigned bucket = cake__bucket_of(key);
+    for (size_t at = 0; at < buckets->len; at += sizeof(uint16_t)) {
+        if (cake__load_le(buckets->data + at, sizeof(uint16_t)) == bucket)
+            return;
+    }
+    cake__put_u16(buckets, (uint16_t)bucket);
+}
+
+/* Only the host knows the undeclared keys of a script, which the planner should keep together too. */
+static void report_buckets(cake__runner_t *runner)
+{
+    cake__invocation_t *invocation = &runner->shard_state.invocation;
+    cake__buf_t *buckets = &invocation->data;
+    const cake__buf_t *own = &invocation->keys, *foreign = &host_of(runner)->calls;
+    const unsigned db = runner->session.state.db;
+    cake__reader_t keys = cake__reader(own->data, own->len), calls = cake__reader(foreign->data, foreign->len);
+    while (cake__reader_left(&keys) > 0 && buckets->len < REPORTED_BUCKETS * sizeof(uint16_t)) {
+        const bool is_selected = cake__get_u8(&keys) == db;
+        const cake_slice_t key = cake__get_string(&keys, SIZE_MAX);
+        if (is_selected)
+            add_bucket(buckets, key);
+    }
+    for (cake__remote_call_t call;
+         buckets->len < REPORTED_BUCKETS * sizeof(uint16_t) && cake__remote_call_read(&calls, &call);) {
+        if (call.db == db && call.kind != CAKE__REMOTE_DATABASE)
+            add_bucket(buckets, call.key);
+    }
+    if (buckets->err != 0)
+        cake__buf_clear(buckets);
+}
+
 /* Under the verb RUN, the other shards hold no locks. The node can validate their reads afterward, but no write. */
 static bool may_commit(const cake__runner_t *runner)
 {
@@ -309,6 +343,8 @@ void cake__host_end_unit(cake__runner_t *runner)
         cake__copies_drop_effects(runner);
     if (txn->err == 0 && host->call_count > 0)
         runner->shard_state.invocation.verdict.notes |= CAKE__HAS_CALLED;
+    if (txn->err == 0 && runner->shard_state.invocation.verdict.script_id != 0)
+        report_buckets(runner);
     cake__buf_reuse(&host->calls);
     cake__free(runner->context.alloc, host->predictions);
     host->predictions = NULL;

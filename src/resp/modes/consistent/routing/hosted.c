@@ -36,6 +36,11 @@ static bool is_bundle(const cake__routing_t *route)
 
 /* ---- Reservations ------------------------------------------------------------------------------------------------ */
 
+static uint64_t reservation_ms(uint64_t round_ns)
+{
+    return RESERVED_MS + 4 * round_ns / CAKE_NS_PER_MS;
+}
+
 static void note_reservation(cake__hosting_t *hosting, uint16_t shard)
 {
     for (cake__reader_t shards = cake__reader(hosting->reserved.data, hosting->reserved.len);
@@ -143,9 +148,11 @@ static bool has_time_left(cake__routing_t *route)
         return false;
     }
     char text[256];
-    const int len = snprintf(text, sizeof text,
-                             "-ERR the command, script or transaction has not finished its work on other shards within %" PRIu64 " ms and %u rounds; nothing was written. Divide the work, or give the keys the same hash tag\r\n",
-timeout_ms, rounds);
+    const int len =
+        snprintf(text, sizeof text,
+                 "-ERR the command, script or transaction has not finished its work on other shards within %" PRIu64
+                 " ms and %u rounds; nothing was written. Divide the work, or give the keys the same hash tag\r\n",
+                 timeout_ms, rounds);
     answer_with_error(route, cake__slice(text, (size_t)len));
     return false;
 }
@@ -404,7 +411,7 @@ static void take_report(cake__routing_t *route)
     hosting->bytes = host->bytes;
     host->bytes = (cake__buf_t){.alloc = hosting->bytes.alloc};
     hosting->wasted_prepares += host->envelope.verb == CAKE__VERB_DECIDE;
-    hosting->reserved_ms = RESERVED_MS + 4 * (now_ns(route) - hosting->round_ns) / CAKE_NS_PER_MS;
+    hosting->reserved_ms = reservation_ms(now_ns(route) - hosting->round_ns);
     hosting->round_ns = now_ns(route);
     hosting->rounds++;
     hosting->misplaced.bytes.len = 0;
@@ -534,7 +541,8 @@ void cake__hosted_start(cake__routing_t *route)
         route->ticket = cake__draw_u64(route->consistent->store->env) | 1;
     route->clock_ms = 0;
     hosting->transcript.max = 2 * CAKE__REMOTE_BYTES_MAX;
-    hosting->reserved_ms = cake__max_u64(hosting->reserved_ms, RESERVED_MS);
+    CAKE__SHARDS_FOR_EACH(shard, &route->consistent->sharding)
+    hosting->reserved_ms = cake__max_u64(hosting->reserved_ms, reservation_ms(shard->latency_ns));
     hosting->round_ns = now_ns(route);
     run_host(route, CAKE__VERB_RUN);
 }

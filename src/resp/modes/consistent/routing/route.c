@@ -380,6 +380,8 @@ static void on_item_verdict(int err, const cake__shard_verdict_t *verdict, void 
     note_verdict(part, err, verdict);
     if (err == 0 && (verdict->notes & CAKE__HAS_ROAMED) != 0)
         cake__roaming_note(part->route, verdict->script_id, true);
+    if (err == 0 && verdict->refusal == CAKE__ACCEPTED && verdict->script_id != 0)
+        cake__route_sample_buckets(part->route, verdict->data);
     if (err == 0 && verdict->refusal == CAKE__REFUSED_REMOTE) {
         cake__buf_clear(&part->bytes);
         cake__put_bytes(&part->bytes, verdict->data.data, verdict->data.len);

@@ -79,3 +79,14 @@ void cake__route_sample(cake__routing_t *route)
     for (size_t i = 0; cake__sampler_find(&route->consistent->sharding.sampler, &i, count); i++)
         sample_unit(route, i);
 }
+
+void cake__route_sample_buckets(cake__routing_t *route, cake_slice_t buckets)
+{
+    cake__sampler_t *sampler = &route->consistent->sharding.sampler;
+    cake__footprint_t footprint = {.db = route->item.db};
+    if (buckets.len == 0 || !cake__sampler_find(sampler, &(size_t){0}, 1))
+        return;
+    for (cake__reader_t reader = cake__reader(buckets.data, buckets.len); cake__reader_left(&reader) > 1;)
+        cake__footprint_add(&footprint, cake__get_u16(&reader) % CAKE__BUCKETS);
+    cake__sampler_record(sampler, &footprint);
+}

@@ -6,5 +6,7 @@
 
 /* Call this function once for each item, between cake__pipeline_start and the first step. It cannot fail the route. */
 void cake__route_sample(cake__routing_t *route);
+/* Does the same for a script with undeclared keys, whose host has reported these u16 buckets. */
+void cake__route_sample_buckets(cake__routing_t *route, cake_slice_t buckets);
 
 #endif

@@ -1,0 +1,367 @@
+/* These tests run commands and scripts across three shards, and interfere between their rounds. Node 1 has the client,
+ * and the shard of node 2 is the host. tests/redis/cross_shard_test.py compares the results of all commands. */
+#include "node/features.h"
+#include "resp/modes/consistent/routes_test.h"
+#include "resp/modes/consistent/routing/route_parts.h"
+
+typedef struct {
+    site_t site;
+    test_key_t own, far, other; /* The first key is on the host, and the others are on the shard of node 3. */
+    unsigned rounds;            /* The latest pipeline has needed so many rounds, and a transcript of this size. */
+    size_t transcript_len;
+} fixture_t;
+
+static void open_fixture(fixture_t *fixture)
+{
+    site_t *site = &fixture->site;
+    open_shards(site);
+    (void)call_shard(site, &consistent_of(site, 1)->home, (cake__envelope_t){CAKE__VERB_PAUSE, .is_paused = 1}, "");
+    fixture->own = key_on(site, 2, 0);
+    fixture->far = key_on(site, 3, 1);
+    fixture->other = key_on(site, 3, 2);
+}
+
+/* The script gets the three keys in ARGV, and declares only the first one. It may call R for redis.call. */
+static void queue_script(const fixture_t *fixture, test_pipeline_t *pipeline, const char *script)
+{
+    queue_command(pipeline, "EVAL \"local R,own,far,other=redis.call,unpack(ARGV) %s\" 1 %s %s %s %s", script,
+                  fixture->own.text, fixture->own.text, fixture->far.text, fixture->other.text);
+}
+
+static test_pipeline_t *start_script(const fixture_t *fixture, const char *script)
+{
+    test_pipeline_t *pipeline = new_pipeline(&fixture->site);
+    queue_script(fixture, pipeline, script);
+    start_pipeline(pipeline);
+    return pipeline;
+}
+
+static void finish(fixture_t *fixture, test_pipeline_t *pipeline, const char *replies)
+{
+    fixture->rounds = 0;
+    fixture->transcript_len = 0;
+    while (!pipeline->is_done) {
+        if (pipeline->route != NULL) {
+            fixture->rounds = pipeline->route->hosting.rounds;
+            fixture->transcript_len = cake__max_u64(fixture->transcript_len, pipeline->route->hosting.transcript.len);
+        }
+        wait_ms(&fixture->site.test, 1);
+    }
+    assert_replies(&fixture->site, pipeline, replies);
+}
+
+static void assert_script(fixture_t *fixture, const char *script, const char *reply)
+{
+    finish(fixture, start_script(fixture, script), reply);
+}
+
+/* Returns when the results of the owners are on their way to the host. */
+static void await_transcript(fixture_t *fixture, const test_pipeline_t *pipeline)
+{
+    while (pipeline->route == NULL || pipeline->route->hosting.transcript.len == 0)
+        wait_ms(&fixture->site.test, 1);
+}
+
+typedef struct {
+    char command[64];
+    test_envelope_t call;
+    cake_post_t post;
+} direct_write_t;
+
+/* The node sends the command to the shard that it leads, which runs it without a delay. */
+static void start_direct_write(fixture_t *fixture, direct_write_t *write, int id, const char *name, test_key_t key)
+{
+    (void)snprintf(write->command, sizeof write->command, "%s %s\r\n", name, key.text);
+    write->call = (test_envelope_t){shard_led_by(&fixture->site, id, id), {CAKE__VERB_RUN}, write->command};
+    write->post = (cake_post_t){.fn = post_envelope, .arg = &write->call};
+    cake_env_t *env = write->call.shard->consistent->store->env;
+    env->ops->post(env, &write->post);
+}
+
+static cake__shard_state_t *state_on(const fixture_t *fixture, int id)
+{
+    return &shard_led_by(&fixture->site, id, id)->runner->shard_state;
+}
+
+static void close_fixture(fixture_t *fixture)
+{
+    wait_ms(&fixture->site.test, 90);
+    for (int id = 1; id <= NODES; id++) {
+        assert_true(cake__list_is_empty(&state_on(fixture, id)->prepared));
+        assert_true(cake__list_is_empty(&state_on(fixture, id)->reservations.list));
+    }
+    test_close(&fixture->site.test);
+}
+
+/* ---- Rounds ------------------------------------------------------------------------------------------------------ */
+
+static void independent_calls_share_a_round(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    move_nodes_apart(&fixture.site);
+    assert_script(&fixture, "for i=1,300 do R('SET',i,i) end return 1", ":1;");
+    assert_int_equal(fixture.rounds, 1);
+    assert_script(&fixture, "local s=0 for i=1,300 do s=s+R('INCR',R('GET',i) or 'none') end return s", ":45450;");
+    assert_in_range(fixture.rounds, 2, 3);
+    close_fixture(&fixture);
+}
+
+static void a_command_moves_only_the_members_that_it_needs(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    assert_script(&fixture, "for i=1,3000 do R('RPUSH',far,i) R('SADD',other,i) end return 1", ":1;");
+    move_nodes_apart(&fixture.site);
+    assert_script(&fixture, "return {R('LMOVE',far,own,'LEFT','LEFT'),R('LMOVE',own,far,'LEFT','RIGHT'),R('LLEN',far)}",
+                  "*3$11$11:3000;");
+    assert_in_range(fixture.transcript_len, 1, 1000);
+    assert_script(&fixture, "R('SADD',own,7,0) return {R('SINTER',other,own),R('SMOVE',other,own,9),R('DEL',own,far)}",
+                  "*3*1$17:1:2;");
+    assert_in_range(fixture.transcript_len, 1, 1000);
+    close_fixture(&fixture);
+}
+
+static void each_run_draws_the_same_random_numbers(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    assert_script(&fixture, "for i=1,1000 do R('SADD',own,i) R('SADD',far,i) end return 1", ":1;");
+    move_nodes_apart(&fixture.site);
+    assert_script(&fixture, "return R('SADD',other,R('SPOP',own),'f'..R('SPOP',far) ,'r'..math.random(1e9))", ":3;");
+    assert_in_range(fixture.rounds, 1, 3);
+    close_fixture(&fixture);
+}
+
+static void a_guess_can_neither_loop_nor_fail(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    assert_script(&fixture, "return R('SET',far,'x')", "+OK;");
+    assert_script(&fixture, "if not R('GET',far) then while true do end end return R('INCR',own)", ":1;");
+    assert_script(&fixture, "if not R('GET',far) then string.rep('x',1e9) end return R('INCR',own)", ":2;");
+    assert_script(&fixture, "R('INCR',own) R('INCR',other) string.rep('x',1e9)",
+                  "-ERR the script exceeded the memory limi;");
+    assert_script(&fixture, "return {R('GET',own),R('EXISTS',other)}", "*2$12:0;");
+    close_fixture(&fixture);
+}
+
+/* ---- Isolation --------------------------------------------------------------------------------------------------- */
+
+static void a_script_keeps_its_writes_after_an_error(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    assert_script(&fixture, "R('INCR',own) R('INCR',far) return {err='LATE x'}", "-LATE x;");
+    assert_script(&fixture, "R('INCR',own) R('INCR',far)", "$-1;");
+    assert_script(&fixture, "return R('MGET',own,far)", "*2$12$12;");
+    close_fixture(&fixture);
+}
+
+/* The reservation is lost, as after an election, and the host's key changes after the prepare. */
+static void check_changed_decision(const char *script, const char *values)
+{
+    fixture_t fixture;
+    direct_write_t write;
+    open_fixture(&fixture);
+    move_nodes_apart(&fixture.site);
+    test_pipeline_t *pipeline = start_script(&fixture, script);
+    await_transcript(&fixture, pipeline);
+    assert_true(pipeline->route->hosting.is_prepared);
+    cake__reservations_clear(&state_on(&fixture, 2)->reservations);
+    start_direct_write(&fixture, &write, 2, "INCR", fixture.own);
+    finish(&fixture, pipeline, "$-1;");
+    assert_script(&fixture, "return R('MGET',far,other)", values);
+    close_fixture(&fixture);
+}
+
+static void the_host_commits_only_the_prepared_calls(void **state)
+{
+    check_changed_decision("R('SET',far,R('GET',own) or 'old')", "*2$11$-1;");
+    check_changed_decision("R('INCR',far) if not R('GET',own) then R('INCR',other) end", "*2$11$-1;");
+    check_changed_decision("R('INCR',far) if R('GET',own) then R('INCR',other) end", "*2$11$11;");
+    check_changed_decision("if not R('GET',own) then R('INCR',far) end", "*2$-1$-1;");
+}
+
+static void a_read_sees_one_moment(void **state)
+{
+    fixture_t fixture;
+    direct_write_t first, second;
+    open_fixture(&fixture);
+    move_nodes_apart(&fixture.site);
+    assert_script(&fixture, "return {R('EXISTS',own),R('EXISTS',far)}", "*2:0:0;"); /* The host caches the script. */
+    test_pipeline_t *pipeline = start_script(&fixture, "return {R('EXISTS',own),R('EXISTS',far)}");
+    await_transcript(&fixture, pipeline);
+    assert_false(pipeline->route->hosting.is_prepared);
+    start_direct_write(&fixture, &first, 3, "INCR", fixture.far);
+    start_direct_write(&fixture, &second, 2, "INCR", fixture.own);
+    finish(&fixture, pipeline, "*2:1:1;");
+    close_fixture(&fixture);
+}
+
+static void a_reserved_key_holds_back_writers_but_not_readers(void **state)
+{
+    fixture_t fixture;
+    direct_write_t write, read;
+    open_fixture(&fixture);
+    move_nodes_apart(&fixture.site);
+    test_pipeline_t *pipeline = start_script(&fixture, "return R('SET',far,R('INCR',own))");
+    await_transcript(&fixture, pipeline);
+    start_direct_write(&fixture, &write, 2, "INCR", fixture.own);
+    start_direct_write(&fixture, &read, 2, "GET", fixture.own);
+    finish(&fixture, pipeline, "+OK;");
+    assert_int_equal(fixture.rounds, 1);
+    assert_int_equal(write.call.verdict.refusal, CAKE__REFUSED_LOCKED);
+    assert_true(read.call.is_done && read.call.verdict.refusal == CAKE__ACCEPTED);
+    close_fixture(&fixture);
+}
+
+static void scripts_with_opposite_orders_all_finish(void **state)
+{
+    fixture_t fixture;
+    test_pipeline_t *pipelines[12];
+    open_fixture(&fixture);
+    move_nodes_apart(&fixture.site);
+    const test_key_t keys[] = {fixture.own, fixture.far, key_on(&fixture.site, 1, 0)};
+    for (size_t i = 0; i < CAKE_COUNT_OF(pipelines); i++) {
+        pipelines[i] = new_pipeline(&fixture.site);
+        pipelines[i]->consistent = consistent_of(&fixture.site, 1 + (int)(i / 4));
+        queue_command(pipelines[i], "EVAL \"redis.call('INCRBY',ARGV[1],redis.call('INCR',KEYS[1])) return 1\" 1 %s %s",
+                      keys[i % 3].text, keys[(i + 1 + i % 2) % 3].text);
+        start_pipeline(pipelines[i]);
+    }
+    for (size_t i = 0; i < CAKE_COUNT_OF(pipelines); i++)
+        finish(&fixture, pipelines[i], ":1;");
+    close_fixture(&fixture);
+}
+
+/* The first pipeline has an unknown script, and the second one a script that has roamed. */
+static void a_pipeline_orders_undeclared_keys(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    for (int i = 0; i < 2; i++) {
+        test_pipeline_t *pipeline = new_pipeline(&fixture.site);
+        queue_command(pipeline, "SET %s 1", fixture.far.text);
+        queue_script(&fixture, pipeline, "return R('INCR',far)");
+        queue_command(pipeline, "INCR %s", fixture.far.text);
+        queue_command(pipeline, "PUBLISH news 1");
+        queue_script(&fixture, pipeline, "return R('INCR',far)");
+        queue_command(pipeline, "PUBLISH news 1");
+        queue_command(pipeline, "INCR %s", fixture.far.text);
+        (void)finish_pipeline(&fixture.site, pipeline);
+        assert_string_equal(pipeline->traces, ";INCR ;;;INCR ;;;");
+        assert_replies(&fixture.site, pipeline, "+OK;:2;:3;:0;:4;:0;:5;");
+    }
+    close_fixture(&fixture);
+}
+
+static void a_known_script_that_begins_to_roam_still_runs(void **state)
+{
+    static const char script[] = "if R('INCR',own)>1 then return R('INCR',far) end return 0";
+    fixture_t fixture;
+    open_fixture(&fixture);
+    assert_script(&fixture, script, ":0;");
+    test_pipeline_t *pipeline = new_pipeline(&fixture.site);
+    queue_script(&fixture, pipeline, script);
+    queue_script(&fixture, pipeline, script);
+    assert_replies(&fixture.site, pipeline, ":1;:2;");
+    close_fixture(&fixture);
+}
+
+/* ---- One time ---------------------------------------------------------------------------------------------------- */
+
+static void all_shards_use_the_same_time(void **state)
+{
+    static const char compare[] = "return R('PEXPIRETIME',own)-R('PEXPIRETIME',far)";
+    fixture_t fixture;
+    open_fixture(&fixture);
+    move_nodes_apart(&fixture.site);
+    assert_script(&fixture, "R('SET',own,1,'PX',9000) return R('SET',far,1,'PX',9000)", "+OK;");
+    assert_script(&fixture, compare, ":0;");
+    test_pipeline_t *pipeline = new_pipeline(&fixture.site);
+    queue_command(pipeline, "MULTI");
+    queue_command(pipeline, "PEXPIRE %s 9000", fixture.own.text);
+    queue_command(pipeline, "PEXPIRE %s 9000", fixture.far.text);
+    queue_command(pipeline, "EXEC");
+    assert_replies(&fixture.site, pipeline, "*2:1:1;");
+    assert_script(&fixture, compare, ":0;");
+    close_fixture(&fixture);
+}
+
+static cake__shard_refusal_t read_as_of(fixture_t *fixture, test_key_t key, int64_t from_now_ms)
+{
+    char command[64];
+    const uint64_t now_ms = cake__wall_ms(consistent_of(&fixture->site, 1)->store->env);
+    const cake__envelope_t envelope = {CAKE__VERB_RUN, CAKE__IS_TIMED, .begun_ms = now_ms,
+                                       .clock_ms = now_ms + (uint64_t)from_now_ms};
+    (void)snprintf(command, sizeof command, "GET %s\r\n", key.text);
+    return call_shard(&fixture->site, shard_led_by(&fixture->site, 3, 1), envelope, command).refusal;
+}
+
+static void a_shard_refuses_a_time_before_an_expiry_and_ignores_a_wrong_clock(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    assert_script(&fixture, "return R('SET',far,1,'PX',100)", "+OK;");
+    wait_ms(&fixture.site.test, 400);
+    assert_int_equal(read_as_of(&fixture, fixture.far, 0), CAKE__ACCEPTED);
+    assert_int_equal(read_as_of(&fixture, fixture.far, -500), CAKE__REFUSED_CHANGED);
+    assert_int_equal(read_as_of(&fixture, fixture.other, -500), CAKE__ACCEPTED);
+    assert_script(&fixture, "return R('SET',far,1,'EX',60)", "+OK;");
+    assert_int_equal(read_as_of(&fixture, fixture.far, 3600000), CAKE__ACCEPTED);
+    assert_script(&fixture, "return R('EXISTS',far)", ":1;");
+    close_fixture(&fixture);
+}
+
+/* ---- Limits ------------------------------------------------------------------------------------------------------ */
+
+static void a_full_shard_rejects_the_whole_script(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    assert_script(&fixture, "return R('SETRANGE',far,200000,'x')", ":200001;");
+    for (int id = 1; id <= NODES; id++)
+        shard_led_by(&fixture.site, 3, id)->runner->defaults[CAKE__SETTING_MAX_MEMORY] = 100000;
+    assert_script(&fixture, "R('INCR',own) return R('INCR',other)", "-OOM command not allowed when used memor;");
+    assert_script(&fixture, "if R('EXISTS',far)==0 then R('INCR',other) end return 0", ":0;");
+    assert_script(&fixture, "R('INCR',other) R('DEL',far) return R('INCR',own)", ":1;");
+    close_fixture(&fixture);
+}
+
+static void an_older_node_and_the_cluster_port_keep_the_error(void **state)
+{
+    static const char error[] = "-CROSSSLOT a script or SORT has used a k;";
+    fixture_t fixture;
+    open_fixture(&fixture);
+    test_pipeline_t *pipeline = new_pipeline(&fixture.site);
+    pipeline->item.has_one_db = true;
+    queue_script(&fixture, pipeline, "return R('INCR',far)");
+    assert_replies(&fixture.site, pipeline, error);
+    consistent_of(&fixture.site, 1)->store->node->version.features &= ~(UINT64_C(1) << CAKE__FEATURE_CROSS_SHARD);
+    assert_script(&fixture, "return R('INCR',far)", error);
+    close_fixture(&fixture);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(independent_calls_share_a_round),
+        cmocka_unit_test(a_command_moves_only_the_members_that_it_needs),
+        cmocka_unit_test(each_run_draws_the_same_random_numbers),
+        cmocka_unit_test(a_guess_can_neither_loop_nor_fail),
+        cmocka_unit_test(a_script_keeps_its_writes_after_an_error),
+        cmocka_unit_test(the_host_commits_only_the_prepared_calls),
+        cmocka_unit_test(a_read_sees_one_moment),
+        cmocka_unit_test(a_reserved_key_holds_back_writers_but_not_readers),
+        cmocka_unit_test(scripts_with_opposite_orders_all_finish),
+        cmocka_unit_test(a_pipeline_orders_undeclared_keys),
+        cmocka_unit_test(a_known_script_that_begins_to_roam_still_runs),
+        cmocka_unit_test(all_shards_use_the_same_time),
+        cmocka_unit_test(a_shard_refuses_a_time_before_an_expiry_and_ignores_a_wrong_clock),
+        cmocka_unit_test(a_full_shard_rejects_the_whole_script),
+        cmocka_unit_test(an_older_node_and_the_cluster_port_keep_the_error),
+    };
+    cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
