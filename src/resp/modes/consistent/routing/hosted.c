@@ -20,7 +20,7 @@
 #define LOCKING_READS    4u   /* After so many failed validations, a read locks its keys. */
 #define PATIENT_ROUNDS   8u   /* In this round, a script moves to the shard that gets most of its commands. */
 #define BUNDLE_ROUNDS    32u  /* A bundle gives up after this many rounds. */
-#define RESERVED_MS      100u /* A reservation lasts this long, plus several times the latest round. */
+#define RESERVED_MS      250u /* A reservation lasts this long, plus several times the latest round. */
 
 static void run_host(cake__routing_t *route, cake__shard_verb_t verb);
 
