@@ -166,9 +166,11 @@ class ValkeyCluster(ShardedSystem):
 class ShardedDatacake(ShardedSystem):
     name = "Datacake"
 
-    def __init__(self, stack: contextlib.ExitStack, directory: pathlib.Path, program: pathlib.Path, count: int) -> None:
+    def __init__(self, stack: contextlib.ExitStack, directory: pathlib.Path, program: pathlib.Path, count: int,
+                 *flags: str) -> None:
         super().__init__(directory)
-        self.cluster = stack.enter_context(Cluster(program, "--redis-db", "0=consistent,sharded", parent=directory))
+        self.cluster = stack.enter_context(
+            Cluster(program, "--redis-db", "0=consistent,sharded", *flags, parent=directory))
         self.servers = self.nodes = self.cluster.nodes
         self.ports, self.normal_ports = [], list[int]()
         for _ in range(count):

@@ -324,7 +324,7 @@ static void a_full_shard_rejects_the_whole_script(void **state)
     for (int id = 1; id <= NODES; id++)
         shard_led_by(&fixture.site, 3, id)->runner->defaults[CAKE__SETTING_MAX_MEMORY] = 100000;
     assert_script(&fixture, "R('INCR',own) return R('INCR',other)", "-OOM command not allowed when used memor;");
-    assert_script(&fixture, "if R('EXISTS',far)==0 then R('INCR',other) end return 0", ":0;");
+    assert_script(&fixture, "if R('EXISTS',far)==0 then R('INCR',other) end return R('EXISTS',own)", ":0;");
     assert_script(&fixture, "R('INCR',other) R('DEL',far) return R('INCR',own)", ":1;");
     close_fixture(&fixture);
 }
