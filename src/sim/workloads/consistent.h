@@ -109,6 +109,7 @@ typedef struct cake__demand {
 
     unsigned verb;  /* This member and the following ones belong to the sharded workload. */
     bool is_queued; /* The command is the only one of a transaction. */
+    struct cake__episode *episode;
     uint64_t cursor;
     uint8_t *scanned; /* Each byte has a bit for each lasting key of one request that this scan has returned. */
 } cake__demand_t;

@@ -15,7 +15,7 @@
 /* The script exceeds the real budget of the event loop. */
 #define LONG_LUA "local\tt={};for\ti=1,500\tdo\tt[i]='x'\tend;for\ti=1,62\tdo\tredis.call('MGET',unpack(t))\tend;"
 
-/* In a sharded database, a script may use only the slot of its declared key. */
+/* In a sharded database, this script stays in the slot of its declared key. */
 #define SLOT_LUA "for\ti=1,200\tdo\tredis.call('EXISTS',KEYS[1])\tend;"
 
 /* ---- Commands ---------------------------------------------------------------------------------------------------- */
@@ -154,7 +154,8 @@ static void add_memory_limit(cake__pipeline_t *pipeline, cake__demand_t *demand)
 static void add_wait(cake__pipeline_t *pipeline, cake__demand_t *demand)
 {
     cake__pipeline_command(pipeline, "CLIENT SETNAME %u", (unsigned)demand->number);
-    cake__pipeline_command(pipeline, "BLPOP key%u 0", (unsigned)demand->target);
+    cake__pipeline_command(pipeline, "BLPOP %skey%u 0", cake__crosses_slots(pipeline->run) ? "empty " : "",
+                           (unsigned)demand->target);
     demand->replies_before = 1;
 }
 
@@ -380,7 +381,14 @@ static void note_predecessors(cake__pipeline_t *pipeline, cake__demand_t *demand
     }
 }
 
-/* Every error except UNCERTAIN promises that the request has not run. */
+/* A program may ask for an error, even after it has written. The reference must then report the same error. */
+static bool is_result(const cake__demand_t *demand, cake_slice_t error)
+{
+    return demand->episode != NULL && !contains(error, "memory") &&
+           (has_prefix(error, "ERR ") || has_prefix(error, "WRONGTYPE ") || contains(error, "GROUP "));
+}
+
+/* Every other error except UNCERTAIN promises that the request has not run. */
 static void check_reply(cake__pipeline_t *pipeline, cake__demand_t *demand, cake_slice_t bytes)
 {
     cake__consistent_run_t *run = pipeline->run;
@@ -388,7 +396,7 @@ static void check_reply(cake__pipeline_t *pipeline, cake__demand_t *demand, cake
     cake__note_of(pipeline->node, CAKE__MARK_NONE, "reply %u: %c%.*s", (unsigned)demand->number, answer.kind,
                   (int)cake__min_u64(answer.text.len, 100), (const char *)answer.text.data);
     demand->reply_tick = ++run->ticks;
-    if (answer.kind == '-') {
+    if (answer.kind == '-' && !is_result(demand, answer.text)) {
         demand->outcome = has_prefix(answer.text, "UNCERTAIN ") ? CAKE__DEMAND_UNCERTAIN : CAKE__DEMAND_REJECTED;
         (void)cake__demand_require(
             run, demand->number,
@@ -417,6 +425,8 @@ static bool consume_reply(cake__pipeline_t *pipeline)
             result = rest;
         if (!skip_reply(&rest))
             return false;
+        if (i == before)
+            result.len -= rest.len;
     }
     pipeline->parsed = pipeline->in.len - rest.len;
     if (demand != NULL && demand->batch != NULL)

@@ -26,7 +26,7 @@ static uint32_t draw_below(const cake__consistent_run_t *run, uint64_t bound)
 
 /* ---- Requests ---------------------------------------------------------------------------------------------------- */
 
-/* A script in a sharded database uses only the logs of one slot. */
+/* In some runs of the sharded workload, a script uses only the logs of one slot. */
 static void confine_script(const cake__consistent_run_t *run, cake__demand_t *script)
 {
     const unsigned chosen = draw_below(run, CAKE__LOGS);
@@ -50,7 +50,7 @@ static cake__demand_t draw_transaction(const cake__consistent_run_t *run, cake__
         demand.appends = kind <= CAKE__DEMAND_SCRIPT && draw_below(run, 4) == 0 ? 0 : 1 + draw_below(run, ALL_LOGS);
         demand.reads = 1 + draw_below(run, ALL_LOGS);
     }
-    if (run->sharded != NULL && kind >= CAKE__DEMAND_SCRIPT)
+    if (run->sharded != NULL && !cake__crosses_slots(run) && kind >= CAKE__DEMAND_SCRIPT)
         confine_script(run, &demand);
     return demand;
 }
@@ -443,6 +443,8 @@ static void end_run(void *arg)
         cake__free(&cake__libc_alloc, run->demands[i]->scanned);
         cake__free(&cake__libc_alloc, run->demands[i]);
     }
+    if (run->sharded != NULL)
+        cake__free_episodes(run->sharded);
     cake__free(&cake__libc_alloc, run->sharded);
     cake__free(&cake__libc_alloc, run);
 }

@@ -5,6 +5,7 @@
  *   sharded_clients.c   sends the Redis commands that span slots, and checks each reply
  *   sharded_api.c       sends transactions and scans through cake_consistent_async
  *   sharded_moves.c     orders further moves, and aims requests and faults at them
+ *   sharded_programs.h  compares random commands and scripts with an unsharded database
  *   check_shards.c      checks the owners of the buckets, and the final state of the shards
  *
  * The requests of the kind CAKE__DEMAND_SPREAD use four further families of keys, each of which spans several slots:
@@ -37,7 +38,12 @@ typedef enum cake__spread_verb {
     CAKE__COUNT_KEYS,
     CAKE__LIST_LASTING,
     CAKE__SCAN_LASTING, /* The target is the number of the first request of the scan. */
-    CAKE__SPREAD_VERBS
+    CAKE__SPREAD_VERBS,
+
+    /* Only sharded_episodes.c sends the remaining verbs. */
+    CAKE__RUN_PROGRAM, /* The target is the role of the program, and `element` is its position in the episode. */
+    CAKE__RAISE_COUNTER,
+    CAKE__FOLLOW_COUNTER, /* If the target is 1, the script only reads. */
 } cake__spread_verb_t;
 
 typedef struct cake__sharded_run {
@@ -48,6 +54,9 @@ typedef struct cake__sharded_run {
     uint32_t token;   /* This request creates the token, unless the number is 0. */
     bool uses_api;
     bool mixes_pipelines;
+    bool crosses_slots;             /* The scripts on the logs, the moves and the blocked clients use several slots. */
+    uint32_t episode_one_in;        /* Of this many steps, one starts an episode. The value 0 means none. */
+    struct cake__episode *episodes; /* The latest episode comes first. */
     uint32_t known_lengths[CAKE__LOGS]; /* The latest read through the API has found these lengths and versions. */
     uint64_t known_versions[CAKE__LOGS];
     uint32_t move_one_in; /* Of this many steps, one orders a move. The value 0 leaves all moves to the planner. */
@@ -57,6 +66,17 @@ typedef struct cake__sharded_run {
     bool has_option[CAKE__TRIAL_NODES_MAX];
     uint32_t steps_until_switch; /* The operator reverses wants_option after this many steps, or never if it is 0. */
 } cake__sharded_run_t;
+
+static inline bool cake__crosses_slots(const cake__consistent_run_t *run)
+{
+    return run->sharded != NULL && run->sharded->crosses_slots;
+}
+
+/* As in Redis, a script that runs out of memory does not undo the other commands of its transaction. */
+static inline bool cake__may_scripts_fail(const cake__consistent_run_t *run)
+{
+    return run->policy != NULL || (run->trial->plan.kinds & CAKE_SIM_ALLOC) != 0;
+}
 
 /* sharded_workload.c */
 /* Changes the run of the consistent workload, which has just been drawn. */
@@ -84,8 +104,19 @@ void cake__check_cell_history(cake__consistent_run_t *run);
 /* sharded_api.c. Call this function on the node's event loop. */
 void cake__send_api_request(cake__consistent_run_t *run, cake__trial_node_t *node);
 
-/* sharded_moves.c. Call this function on the node's event loop. */
+/* sharded_moves.c */
+/* Call this function on the node's event loop. */
 void cake__order_random_move(cake__consistent_run_t *run, cake__trial_node_t *node);
+/* Sometimes injects a fault if a shard holds a lock. */
+void cake__aim_at_locks(cake__consistent_run_t *run);
+
+/* sharded_episodes.c */
+void cake__start_episode(cake__consistent_run_t *run);
+void cake__add_program_commands(cake__pipeline_t *pipeline, cake__demand_t *demand);
+void cake__keep_program_reply(const cake__demand_t *demand, cake_slice_t bytes);
+/* Reads the keys of all episodes, and checks their histories. Time passes in this function. */
+void cake__end_episodes(cake__consistent_run_t *run);
+void cake__free_episodes(cake__sharded_run_t *sharded);
 
 /* check_shards.c */
 /* Logs the envelope that the leader has just run, at the level debug. */

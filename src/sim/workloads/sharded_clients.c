@@ -55,17 +55,16 @@ static key_list_t list_keys(const cake__consistent_run_t *run, const char *famil
     return list;
 }
 
-/* As in Redis, a script that runs out of memory does not undo the other commands of its transaction. */
 static void add_transfer(cake__pipeline_t *pipeline, cake__demand_t *demand)
 {
     const cake__consistent_run_t *run = pipeline->run;
     const unsigned salt = run->sharded->salt, number = demand->number;
     const unsigned payees = 1 + draw_below(run, 2);
-    const bool may_script_fail = run->policy != NULL || (run->trial->plan.kinds & CAKE_SIM_ALLOC) != 0;
     cake__pipeline_command(pipeline, "MULTI");
     cake__pipeline_command(pipeline, "DECRBY account%u.%u %u", salt, draw_below(run, CAKE__ACCOUNTS), payees * number);
     for (unsigned i = 0; i < payees; i++) {
-        const char *command = !may_script_fail && draw_below(run, 4) == 0 ? "EVAL " INCREMENT_LUA " 1" : "INCRBY";
+        const char *command =
+            !cake__may_scripts_fail(run) && draw_below(run, 4) == 0 ? "EVAL " INCREMENT_LUA " 1" : "INCRBY";
         cake__pipeline_command(pipeline, "%s account%u.%u %u", command, salt, draw_below(run, CAKE__ACCOUNTS), number);
     }
     cake__pipeline_command(pipeline, "EXEC");
@@ -131,7 +130,9 @@ void cake__add_spread_commands(cake__pipeline_t *pipeline, cake__demand_t *deman
 {
     const cake__consistent_run_t *run = pipeline->run;
     const unsigned salt = run->sharded->salt;
-    if (demand->verb == CAKE__TRANSFER)
+    if (demand->verb > CAKE__SPREAD_VERBS)
+        cake__add_program_commands(pipeline, demand);
+    else if (demand->verb == CAKE__TRANSFER)
         add_transfer(pipeline, demand);
     else if (demand->verb == CAKE__READ_ACCOUNTS)
         add_maybe_queued(pipeline, demand, "MGET", list_keys(run, "account", salt, CAKE__ACCOUNTS, ""));
@@ -304,6 +305,10 @@ static void check_token_count(cake__consistent_run_t *run, const cake__demand_t 
 
 void cake__check_spread_reply(cake__consistent_run_t *run, cake__demand_t *demand, cake_slice_t bytes)
 {
+    if (demand->verb == CAKE__RUN_PROGRAM) {
+        cake__keep_program_reply(demand, bytes);
+        return;
+    }
     if (demand->is_queued)
         (void)cake__next_answer(&bytes);
     const cake__answer_t answer = cake__next_answer(&(cake_slice_t){bytes.data, bytes.len});

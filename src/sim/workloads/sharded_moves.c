@@ -29,6 +29,19 @@ static void aim_fault(cake__consistent_run_t *run, cake__trial_node_t *node)
         cake__chaos_isolate(node, duration_ms);
 }
 
+void cake__aim_at_locks(cake__consistent_run_t *run)
+{
+    const cake__shard_t *leaders[CAKE__LEADERS_MAX];
+    if (run->sharded->aimed_faults_left == 0 || draw_below(run, 32) != 0)
+        return;
+    for (size_t i = cake__list_leaders(run, leaders); i-- > 0;) {
+        if (leaders[i]->runner->shard_state.prepared_by_id.count > 0) {
+            aim_fault(run, cake__draw_member(run->trial, CAKE__TRIAL_DRAW_WORKLOAD));
+            return;
+        }
+    }
+}
+
 static void on_probe(void *arg)
 {
     cake__consistent_run_t *run = arg;

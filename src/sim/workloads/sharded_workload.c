@@ -26,7 +26,7 @@ static void name_keys(cake__consistent_run_t *run)
         snprintf(run->log_keys[log], sizeof run->log_keys[log], "log%u{%u}", log,
                  run->sharded->salt + run->log_slots[log]);
     }
-    run->move_tag = "{queue1}";
+    run->move_tag = run->sharded->crosses_slots ? "" : "{queue1}";
 }
 
 /* A quarter of the runs start without the option, and another quarter remove it. */
@@ -53,6 +53,8 @@ void cake__sharded_begin(cake__consistent_run_t *run)
     }
     sharded->move_one_in = draw_below(run, 4) == 0 ? 0 : 2u << draw_below(run, 4);
     sharded->aimed_faults_left = draw_below(run, 8);
+    sharded->crosses_slots = draw_below(run, 2) == 0;
+    sharded->episode_one_in = draw_below(run, 4) == 0 ? 0 : 4u << draw_below(run, 3);
     name_keys(run);
     run->leaders_only_read = false;
     if (!cake__may_requests_fail(run) && run->loop_budget != 0)
@@ -119,6 +121,8 @@ void cake__sharded_step(cake__consistent_run_t *run, cake__trial_node_t *node)
         cake__send_api_request(run, node);
     if (run->sharded->mixes_pipelines && run->bursts_left > 0 && cake__may_send_more(run) && draw_below(run, 5) == 0)
         cake__send_mixed_pipeline(run, node);
+    if (run->sharded->episode_one_in != 0 && run->bursts_left > 0 && draw_below(run, run->sharded->episode_one_in) == 0)
+        cake__start_episode(run);
     if (run->sharded->move_one_in != 0 && draw_below(run, run->sharded->move_one_in) == 0)
         cake__order_random_move(run, node);
     continue_rolling_restart(run, node);
@@ -173,6 +177,7 @@ void cake__sharded_check(cake__consistent_run_t *run)
     for (size_t i = 0; i < CAKE_COUNT_OF(verbs); i++)
         cake__require_success(run, cake__draw_member(run->trial, CAKE__TRIAL_DRAW_WORKLOAD),
                               (cake__demand_t){.kind = CAKE__DEMAND_SPREAD, .verb = verbs[i]});
+    cake__end_episodes(run);
     if (!cake__sharded_settle(run))
         return;
     if (!cake__may_requests_fail(run))
