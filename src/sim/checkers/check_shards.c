@@ -28,8 +28,8 @@ void cake__trace_envelope(const cake__shard_t *shard, const cake__execution_t *e
 {
     static const char *const verbs[] = {"run",    "validate", "prepare", "decide", "commit", "abort", "resolve",
                                         "forget", "open",     "pull",    "stage",  "seal",   "take"};
-    static const char *const refusals[] = {"accepted", "moved",  "locked", "changed",
-                                           "fenced",   "vetoed", "full",   "failed"};
+    static const char *const refusals[] = {"accepted", "moved", "locked", "changed", "fenced",
+                                           "vetoed",   "full",  "failed", "remote"};
     const cake__invocation_t *invocation = &shard->runner->shard_state.invocation;
     const size_t verb = invocation->envelope.verb, refusal = invocation->verdict.refusal;
     if (invocation->is_wrapped && verb < CAKE_COUNT_OF(verbs))

@@ -107,7 +107,7 @@ void cake__send_api_request(cake__consistent_run_t *run, cake__trial_node_t *nod
 /* sharded_moves.c */
 /* Call this function on the node's event loop. */
 void cake__order_random_move(cake__consistent_run_t *run, cake__trial_node_t *node);
-/* Sometimes injects a fault if a shard holds a lock. */
+/* Sometimes injects a fault if a shard holds a lock. Do not call this function on the event loop of a node. */
 void cake__aim_at_locks(cake__consistent_run_t *run);
 
 /* sharded_episodes.c */

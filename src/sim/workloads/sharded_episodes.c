@@ -123,7 +123,7 @@ void cake__start_episode(cake__consistent_run_t *run)
     run->sharded->episodes = episode;
     snprintf(episode->prefix, sizeof episode->prefix, "e%u", run->sharded->salt + (unsigned)number);
     cake__draw_key_types(episode);
-    send_programs(episode);
+    cake__world_at(run->trial->world, cake__world_now_ns(run->trial->world), send_programs, episode);
 }
 
 void cake__free_episodes(cake__sharded_run_t *sharded)
