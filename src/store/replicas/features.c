@@ -21,7 +21,9 @@ static const cake__peer_t *find_lacking(const cake_store_t *store, cake__feature
         const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
         bool counts = cake__peer_counts(peer) && (peer->is_replica || peer->has_store);
         bool is_joining = cake__peer_awaits_version(peer) && cake__peer_is_there(peer);
-        if (counts && !is_joining && !cake__peer_understands(peer, feature))
+        /* Commands must not fail with CROSSSLOT because a node is down. A leader of an older version rejects them. */
+        bool is_excused = feature == CAKE__FEATURE_CROSS_SHARD && peer->version.text[0] == '\0';
+        if (counts && !is_joining && !is_excused && !cake__peer_understands(peer, feature))
             return peer;
     }
     return NULL;

@@ -8,6 +8,8 @@
  * A transaction waits for a lock only while it holds none on a shard with a higher number, so no deadlock can form. The
  * first attempt prepares all parts concurrently. After a conflict, the parts prepare in the order of their shards.
  * Of a node's transactions that wait for the same key, only the oldest keeps its locks and retries. */
+#include <limits.h>
+
 #include "group/group.h"
 #include "resp/modes/consistent/routing/coordinator.h"
 #include "store/frontend.h"
@@ -497,6 +499,15 @@ static void begin_voting(cake__routing_t *route)
 
 /* ---- Starting ---------------------------------------------------------------------------------------------------- */
 
+/* Workers may list the same keys in different orders. */
+static unsigned find_lowest_slot(const cake__command_t *command, const cake__resp_request_t *request)
+{
+    unsigned slot = UINT_MAX;
+    for (size_t at = 0; (at = cake__command_next_key(command, request->argv, request->argc, at)) != 0;)
+        slot = (unsigned)cake__min_u64(slot, cake__slot_of(request->argv[at]));
+    return slot;
+}
+
 /* The route takes only the first command of a pipeline. */
 static const cake__splitter_t *choose_for_command(cake__routing_t *route)
 {
@@ -506,8 +517,7 @@ static const cake__splitter_t *choose_for_command(cake__routing_t *route)
         route->item.body.len = len;
     route->item.count = 1;
     if (command != NULL && route->item.attempt == CAKE__ATTEMPT_RESUMED && (command->flags & CMD_WRITE) != 0)
-        route->woken_slot = (uint64_t)(route->item.db + 1) << 32 |
-                            cake__command_slot(command, route->request.argv, route->request.argc);
+        route->woken_slot = (uint64_t)(route->item.db + 1) << 32 | find_lowest_slot(command, &route->request);
     if (command == NULL || command->spread < SPREAD_RENAME || command->spread == SPREAD_SWAP)
         return &cake__commands_splitter;
     return command->spread < SPREAD_FLUSH ? &cake__transfer_splitter : &cake__database_splitter;
@@ -539,9 +549,12 @@ static void spread_scripts(cake__routing_t *route)
 }
 
 /* Clients of BLPOP and similar commands are served in the order in which they blocked. Returns whether this pop must
- * wait, because an earlier client's pop on the same slot has met a lock or a move and is still being retried. */
+ * wait, because an earlier client's pop on the same slot has met a lock or a move and is still being retried. A pop
+ * with a host needs several rounds, so it keeps its place in the queue until it has its reply. */
 static bool awaits_woken_clients(cake__routing_t *route)
 {
+    if (route->woken_slot != 0 && route->isolation == CAKE__HOSTED)
+        return cake__route_queue(route, route->woken_slot);
     if (route->woken_slot == 0 || route->waits > 0)
         return false;
     if (cake__route_queue(route, route->woken_slot))

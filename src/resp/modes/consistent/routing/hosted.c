@@ -22,6 +22,10 @@
 #define BUNDLE_ROUNDS    32u  /* A bundle gives up after this many rounds. */
 #define RESERVED_MS      250u /* A reservation lasts this long, plus several times the latest round. */
 
+/* A timeout is due to the unit itself after so many rounds without an obstacle, or if its calls have this size. */
+#define LONG_ROUNDS       16u
+#define LONG_REPORT_BYTES (64u << 10)
+
 static void run_host(cake__routing_t *route, cake__shard_verb_t verb);
 
 static uint64_t now_ns(const cake__routing_t *route)
@@ -94,11 +98,12 @@ static void distrust_transcript(cake__hosting_t *hosting)
 static void retry(cake__routing_t *route, const cake__route_part_t *obstacle)
 {
     const bool is_locked = obstacle->refusal == CAKE__REFUSED_LOCKED;
-    const bool is_queued = is_locked && cake__route_queue(route, obstacle->verdict.key_hash);
+    const bool is_queued = is_locked && route->woken_slot == 0 && cake__route_queue(route, obstacle->verdict.key_hash);
     cake__coordinator_abort(route);
     if (!is_locked || is_queued || now_ns(route) - route->start_ns < CAKE__PREEMPTING_MS * CAKE_NS_PER_MS)
         cake__hosted_release(route, false);
     distrust_transcript(&route->hosting);
+    route->hosting.obstructed_rounds = route->hosting.rounds;
     route->hosting.has_moved &= is_locked; /* The new host may have lost its buckets or its leader. */
     cake__coordinator_retry(route, obstacle);
 }
@@ -143,7 +148,7 @@ static bool has_time_left(cake__routing_t *route)
     }
     if (now_ns(route) - route->start_ns < timeout_ms * CAKE_NS_PER_MS)
         return true;
-    if (rounds <= route->waits + 1) { /* The time has gone into locks or outages. */
+    if (rounds - route->hosting.obstructed_rounds < LONG_ROUNDS && route->hosting.bytes.len < LONG_REPORT_BYTES) {
         cake__coordinator_fail(route, route->decider, CAKE_ENOTENOUGHNODES);
         return false;
     }
