@@ -196,7 +196,9 @@ static void load_object(cake__runner_t *runner, cake_slice_t key, cake_slice_t r
         return;
     (void)cake__get_varint(&reader);
     for (cake__effect_t effect = {.db = 0}; cake__direct_spend(txn, 1) && cake__effect_read(&reader, &effect);)
-        cake__txn_fail(txn, cake__dataset_change(runner->direct.dataset, &effect));
+        cake__txn_fail(txn, cake__fits_call(&effect, runner->direct.db, key)
+                                ? cake__dataset_change(runner->direct.dataset, &effect)
+                                : CAKE_EPARSE);
     cake__txn_fail(txn, reader.err);
 }
 

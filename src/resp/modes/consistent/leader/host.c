@@ -1,5 +1,6 @@
-#include "resp/modes/consistent/formats/listings.h"
+#include "resp/commands/shard_listings.h"
 #include "resp/modes/consistent/leader/runner.h"
+#include "resp/protocol/reply_reader.h"
 #include "store/frontend.h"
 
 #define GUESSED_CALLS       4096u /* A run that has diverged may double its calls, and make this many more. */
@@ -101,6 +102,7 @@ cake_slice_t cake__host_call(cake__runner_t *runner)
             cake__slice_equal(cake__get_string(&next, SIZE_MAX), call)) {
             result = cake__get_string(&next, SIZE_MAX);
             host->unmatched = next;
+            cake__txn_fail(&runner->context.txn, next.err);
         } else if (host->diverged_count == 0) {
             host->diverged_count = host->call_count;
             host->report.certain_len = host->calls.len;
@@ -131,7 +133,11 @@ cake_slice_t cake__host_call_owner(cake__txn_t *txn, cake_slice_t key, const cak
 {
     cake__runner_t *runner = CAKE_CONTAINER_OF(txn->direct, cake__runner_t, direct);
     host_of(runner)->report.has_writes |= cake__may_write(cake__command_find(&runner->context.runtime.table, argv[0]));
-    return call_command(runner, CAKE__REMOTE_COMMAND, key, argv, argc, protocol);
+    const cake_slice_t result = call_command(runner, CAKE__REMOTE_COMMAND, key, argv, argc, protocol);
+    cake__reader_t reader = cake__reader(result.data, result.len);
+    if (result.data != NULL && (cake__reply_take(&reader).len == 0 || !cake__reader_done(&reader)))
+        cake__txn_fail(txn, CAKE_EPARSE);
+    return txn->err == 0 ? result : cake__slice(NULL, 0);
 }
 
 bool cake__host_check_watch(cake__runner_t *runner, const cake__key_read_t *watch)
@@ -267,7 +273,7 @@ void cake__host_begin_unit(cake__runner_t *runner)
         (void)cake__get_u8(&host->unmatched);
     host->report = (cake__host_report_t){.clock_ms = runner->context.txn.now_ms};
     host->call_count = host->diverged_count = 0;
-    host->is_killed = host->had_copies = false;
+    host->is_killed = host->had_copies = host->has_local_use = false;
 }
 
 static void add_bucket(cake__buf_t *buckets, cake_slice_t key)

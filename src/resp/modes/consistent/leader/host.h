@@ -52,6 +52,12 @@ typedef struct cake__host_run {
     bool had_copies;   /* The unit has had copies, so its effects include foreign keys. */
 } cake__host_run_t;
 
+/* Returns whether a call on this key may carry the effect. */
+static inline bool cake__fits_call(const cake__effect_t *effect, unsigned db, cake_slice_t key)
+{
+    return effect->type <= CAKE__EFFECT_REMOVE && effect->db == db && cake__slice_equal(effect->key, key);
+}
+
 /* host.c */
 void cake__host_init(cake__host_run_t *host, const cake_alloc_t *alloc);
 void cake__host_free(cake__host_run_t *host);

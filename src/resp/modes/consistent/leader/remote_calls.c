@@ -1,6 +1,6 @@
 /* remote_calls.c runs the calls of a host on the owner of their keys (formats/transcript.h). */
 #include "resp/commands/listing.h"
-#include "resp/modes/consistent/formats/listings.h"
+#include "resp/commands/shard_listings.h"
 #include "resp/modes/consistent/leader/runner.h"
 #include "resp/session/events.h"
 
@@ -84,9 +84,7 @@ static void apply_write(cake__runner_t *runner, const cake__remote_call_t *call,
     const cake_slice_t effects = cake__get_string(&args, SIZE_MAX);
     cake__reader_t reader = cake__reader(effects.data, effects.len);
     for (cake__effect_t effect = {.db = 0}; txn->err == 0 && cake__effect_read(&reader, &effect);) {
-        const bool is_valid =
-            effect.type <= CAKE__EFFECT_REMOVE && effect.db == call->db && cake__slice_equal(effect.key, call->key);
-        cake__txn_fail(txn, is_valid ? 0 : CAKE_EPARSE);
+        cake__txn_fail(txn, cake__fits_call(&effect, call->db, call->key) ? 0 : CAKE_EPARSE);
         cake__direct_apply(txn, &effect);
     }
     while (cake__reader_left(&args) > 0 && txn->err == 0) {
@@ -171,7 +169,8 @@ void cake__remote_calls_run(cake__runner_t *runner, cake_slice_t calls)
 {
     cake__txn_t *txn = &runner->context.txn;
     cake__buf_t *out = &runner->session.out, result = {.alloc = out->alloc, .max = out->max};
-    const uint64_t bytes_max = runner->direct.is_full ? cake__dataset_bytes(runner->direct.dataset) : UINT64_MAX;
+    const bool is_full = runner->direct.is_full;
+    const uint64_t bytes = cake__dataset_bytes(runner->direct.dataset);
     cake__reader_t reader = cake__reader(calls.data, calls.len);
     bool has_writes = false;
     runner->direct.is_full = false;
@@ -184,7 +183,10 @@ void cake__remote_calls_run(cake__runner_t *runner, cake_slice_t calls)
     }
     cake__txn_fail(txn, reader.err);
     cake__buf_free(&result);
-    if (txn->err == 0 && out->err == 0 && cake__dataset_bytes(runner->direct.dataset) > bytes_max) {
+    const bool has_grown = txn->err == 0 && out->err == 0 && cake__dataset_bytes(runner->direct.dataset) > bytes;
+    if (has_grown && runner->direct.full_disk != NULL) {
+        cake__direct_reject_growth(txn, runner->direct.full_disk);
+    } else if (has_grown && is_full) {
         cake__buf_clear(out);
         cake__reply_error(&(cake__reply_t){out, 2}, CAKE__OVER_MAXMEMORY);
     }

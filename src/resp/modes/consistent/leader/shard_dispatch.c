@@ -47,7 +47,8 @@ static bool open_item(cake__runner_t *runner, cake__item_t *item)
     invocation->may_cross =
         !item->has_one_db && (!invocation->is_wrapped || (envelope->flags & CAKE__KNOWS_HOSTS) != 0);
     if ((envelope->flags & CAKE__HOSTS) != 0 &&
-        (item->type > CAKE__ITEM_TRANSACTION || !invocation->may_cross || !take_transcript(&runner->shard_state)))
+        ((envelope->verb != CAKE__VERB_RUN && envelope->verb != CAKE__VERB_DECIDE) ||
+         item->type > CAKE__ITEM_TRANSACTION || !invocation->may_cross || !take_transcript(&runner->shard_state)))
         return false;
     cake__shared_time_adopt(runner);
     return true;

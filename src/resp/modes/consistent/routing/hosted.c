@@ -116,7 +116,7 @@ static void restart(cake__routing_t *route)
     cake__coordinator_start(route);
 }
 
-/* Guessed calls may never happen, so they must not fail the transaction. Returns whether it starts again without them. */
+/* Guessed calls may never happen, so they must not fail the unit. Returns whether it starts again without them. */
 static bool avoids_guesses(cake__routing_t *route, const cake__route_part_t *failed)
 {
     cake__hosting_t *hosting = &route->hosting;

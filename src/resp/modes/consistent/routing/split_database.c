@@ -3,7 +3,7 @@
  *
  * Each envelope names the buckets that its shard has to cover. The sets come from one map, so they cover every bucket
  * exactly once, and a shard refuses a set that it does not own. */
-#include "resp/modes/consistent/formats/listings.h"
+#include "resp/commands/shard_listings.h"
 #include "resp/modes/consistent/routing/route_parts.h"
 #include "store/frontend.h"
 

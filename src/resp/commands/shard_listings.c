@@ -1,4 +1,4 @@
-#include "resp/modes/consistent/formats/listings.h"
+#include "resp/commands/shard_listings.h"
 
 #include "resp/commands/args.h"
 #include "resp/commands/cursors.h"

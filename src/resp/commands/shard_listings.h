@@ -1,6 +1,6 @@
-/* listings.h merges the replies of several shards to a command on a whole database. */
-#ifndef CAKE_RESP_MODES_CONSISTENT_FORMATS_LISTINGS_H
-#define CAKE_RESP_MODES_CONSISTENT_FORMATS_LISTINGS_H
+/* shard_listings.h merges the replies of several shards to a command on a whole database. */
+#ifndef CAKE_RESP_COMMANDS_SHARD_LISTINGS_H
+#define CAKE_RESP_COMMANDS_SHARD_LISTINGS_H
 
 #include "resp/commands/command.h"
 #include "resp/protocol/reply.h"
