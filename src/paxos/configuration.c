@@ -43,6 +43,14 @@ cake__configuration_t cake__configuration_final(const cake__configuration_t *joi
     return final;
 }
 
+cake__configuration_t cake__configuration_reverted(const cake__configuration_t *joint)
+{
+    CAKE_ASSERT(joint->new != 0);
+    cake__configuration_t backward = *joint;
+    backward.new = joint->old;
+    return cake__configuration_final(&backward);
+}
+
 void cake__put_configuration(cake__buf_t *out, const cake__configuration_t *configuration)
 {
     cake__put_u64(out, configuration->set);

@@ -80,6 +80,8 @@ int cake__voter_find(const cake__configuration_t *configuration, uint16_t node_i
 cake__configuration_t cake__configuration_joint(const cake__configuration_t *from, const cake__voter_entry_t *wanted,
                                                 unsigned count);
 cake__configuration_t cake__configuration_final(const cake__configuration_t *joint);
+/* Returns the successor of a joint configuration that has only its old voters. */
+cake__configuration_t cake__configuration_reverted(const cake__configuration_t *joint);
 
 void cake__put_configuration(cake__buf_t *out, const cake__configuration_t *configuration);
 void cake__get_configuration(cake__reader_t *reader, cake__configuration_t *out); /* none that breaks an invariant */

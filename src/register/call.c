@@ -172,7 +172,8 @@ static bool is_hopeless(const cake__register_call_t *call, int *err)
     *err = registers->is_stopping ? CAKE_ECLOSED
            : call->has_future_id  ? CAKE_EDRIFT
                                   : cake__registers_refusal(registers);
-    return *err != 0 && (*err != CAKE_ENOTENOUGHNODES || call->kind != CAKE__CALL_WAIT);
+    const bool needs_quorum = call->kind != CAKE__CALL_WAIT && call->kind != CAKE__CALL_REVERT;
+    return *err != 0 && (*err != CAKE_ENOTENOUGHNODES || needs_quorum);
 }
 
 static void route(cake__register_call_t *call)
@@ -181,7 +182,7 @@ static void route(cake__register_call_t *call)
         cake__acceptors_wanted(call->registers);
         cake__register_pause(call, LOOK_AGAIN_MS);
     } else if (call->change.verb == CAKE__PAXOS_READ && call->kind != CAKE__CALL_HERE &&
-               call->kind != CAKE__CALL_REWRITE) {
+               call->kind != CAKE__CALL_REWRITE && call->kind != CAKE__CALL_REVERT) {
         cake__read_ask(call);
     } else {
         cake__register_propose(call);

@@ -26,6 +26,9 @@ typedef enum cake__call_kind {
     CAKE__CALL_WAIT,    /* reads until the version is not change.expected */
     CAKE__CALL_HERE,    /* by a round of this node, also if it is a read */
     CAKE__CALL_COLLECT, /* removes a deleted row, if it may */
+    /* This call runs a round on this node, and needs only a majority of the old voters of a joint epoch. It is safe
+     * only for the register of the next configuration (controller.h). */
+    CAKE__CALL_REVERT,
 } cake__call_kind_t;
 
 typedef struct cake__register_call {
@@ -78,6 +81,7 @@ typedef struct cake__register_key {
     cake_timer_t again;
     bool is_running;
     bool is_handed_over; /* to this node, which proposes for it until a round has to begin anew */
+    bool is_reverting;   /* The latest call has the kind CAKE__CALL_REVERT. */
     unsigned attempts;
     uint16_t caller;     /* the node that has forwarded the last call; 0: this one */
     unsigned lone_calls; /* of that node in a row, none of which has met another */

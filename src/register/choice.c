@@ -318,6 +318,22 @@ cake__wanted_t cake__choose_voters(cake_registers_t *registers)
     return 2 * election.alive > election.wanted.count ? election.wanted : (cake__wanted_t){.count = 0};
 }
 
+/* A change waits for a new voter that is down until that voter would be replaced. A lost disk never returns. */
+bool cake__should_revert(const cake_registers_t *registers)
+{
+    const cake__configuration_t *configuration = cake__configuration(registers);
+    const cake__controller_t *controller = registers->controller;
+    if (configuration->new == 0 || !cake__is_majority(controller->alive, configuration->old))
+        return false;
+    const unsigned away_delay = find_delays(registers).away;
+    cake__voters_t gone = controller->lost;
+    for (unsigned i = 0; i < configuration->count; i++) {
+        if (!registers->options.is_manual && controller->choice.away_ticks[i] >= away_delay)
+            gone |= 1u << i;
+    }
+    return !cake__is_majority(~gone, configuration->new);
+}
+
 cake__wanted_t cake__acceptors_at_once(cake_registers_t *registers)
 {
     election_t election = {.registers = registers};

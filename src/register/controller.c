@@ -63,7 +63,8 @@ static void on_proposed(const cake_register_result_t *result, void *arg)
 {
     cake_registers_t *registers = arg;
     const bool is_decided = result->err == 0 || result->err == CAKE_ECONFLICT;
-    read_successor(registers, is_decided ? CAKE__CALL_PLAIN : CAKE__CALL_REWRITE,
+    const cake__call_kind_t kind = is_decided ? CAKE__CALL_PLAIN : CAKE__CALL_REWRITE;
+    read_successor(registers, registers->controller->is_reverting ? CAKE__CALL_REVERT : kind,
                    registers->controller->proposed_epoch);
 }
 
@@ -92,10 +93,11 @@ static void propose(cake_registers_t *registers, cake__configuration_t next)
     cake__put_configuration(&value, &next);
     const cake__paxos_change_t put = {
         .verb = CAKE__PAXOS_PUT, .condition = CAKE__PAXOS_IF_VERSION, .value = cake__buf_slice(&value)};
+    const cake__call_kind_t kind = registers->controller->is_reverting ? CAKE__CALL_REVERT : CAKE__CALL_PLAIN;
     registers->controller->proposed_epoch = next.epoch - 1;
     registers->controller->may_have_proposal = true;
-    if (value.err != 0 || cake__register_own(registers, CAKE__CALL_PLAIN, cake__successor_name(next.epoch - 1, name),
-                                             &put, on_proposed, registers) != 0)
+    if (value.err != 0 || cake__register_own(registers, kind, cake__successor_name(next.epoch - 1, name), &put,
+                                             on_proposed, registers) != 0)
         cake__controller_go_on(registers, false);
     cake__buf_free(&value);
 }
@@ -189,9 +191,12 @@ static void step(void *arg)
         look_at_order(registers);
     if (controller->is_busy || cake__registers_refusal(registers) == CAKE_EDUPLICATE)
         return;
+    controller->is_reverting = cake__should_revert(registers);
     if (configuration->new != 0) {
         controller->is_busy = controller->order != NULL || cake__is_coordinator(registers);
-        if (controller->is_busy && controller->moving.epoch == configuration->epoch && controller->moving.is_done)
+        if (controller->is_busy && controller->is_reverting)
+            propose(registers, cake__configuration_reverted(configuration));
+        else if (controller->is_busy && controller->moving.epoch == configuration->epoch && controller->moving.is_done)
             propose(registers, cake__configuration_final(configuration));
         else if (controller->is_busy)
             cake__moving_page(registers);

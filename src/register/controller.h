@@ -5,6 +5,10 @@
  *
  *   none --forming.c--> {old} --propose--> {old, new} --moving.c, propose--> {new}
  *
+ * If the new voters lose their majority, the joint epoch is *reverted*: its successor is {old} again. A majority of the
+ * old voters may decide that alone, because every quorum of the joint epoch contains such a majority. For the same
+ * reason, the old voters have every chosen row, and their round finds {new} if that successor has been chosen already.
+ *
  * Any number of nodes may be at it at once, and any may die at it: the next one goes on. */
 #ifndef CAKE_REGISTER_CONTROLLER_H
 #define CAKE_REGISTER_CONTROLLER_H
@@ -93,6 +97,7 @@ typedef struct cake__controller {
     cake__order_t suggestion; /* The node gives this order itself, and an operator's order replaces it. */
     uint64_t suggested_epoch; /* The suggestion applies only to the configuration with this epoch. */
     uint64_t proposed_epoch;
+    bool is_reverting;      /* The latest proposal reverts a joint epoch. */
     bool may_have_proposal; /* This node or an earlier coordinator may have left a proposal undecided. */
     unsigned rivals_met;    /* tries to form a set that were refused */
     cake__repair_t repair;
@@ -147,6 +152,8 @@ bool cake__is_coordinator(const cake_registers_t *registers);
 cake__wanted_t cake__choose_voters(cake_registers_t *registers);
 /* Returns whether the node could take a vote that shares a failure domain with other votes. */
 bool cake__may_relieve_voter(cake_registers_t *registers, uint16_t node_id);
+/* Returns whether the current joint epoch should be reverted, and its old voters are able to do that. */
+bool cake__should_revert(const cake_registers_t *registers);
 void cake__choice_tick(cake_registers_t *registers);
 void cake__choice_renew(cake_registers_t *registers); /* The configuration has changed. */
 

@@ -400,18 +400,32 @@ static void ignore_result(const cake_register_result_t *result, void *arg)
 {
 }
 
-/* The function stores the proposal as a coordinator would, but never reads the result. */
-static int propose_fourth_voter(void *arg)
+typedef struct proposal {
+    cake_registers_t *registers;
+    cake__configuration_t next;
+} proposal_t;
+
+static proposal_t make_proposal(const voting_t *voting, const char *digits)
 {
-    voting_t *voting = arg;
     cake_registers_t *registers = voting->nodes[1].registers;
+    cake__voter_entry_t voters[CAKE__ACCEPTORS_MAX];
+    unsigned count = 0;
+    for (; digits[count] != 0; count++) {
+        const uint16_t id = (uint16_t)(digits[count] - '0');
+        voters[count] = (cake__voter_entry_t){id, voting->nodes[id].registers->acceptor_status.storage};
+    }
+    return (proposal_t){registers, cake__configuration_joint(cake__configuration(registers), voters, count)};
+}
+
+/* The function stores the proposal as a coordinator would, but never reads the result. */
+static int store_proposal(void *arg)
+{
+    const proposal_t *proposal = arg;
+    cake_registers_t *registers = proposal->registers;
     const cake__configuration_t *now = cake__configuration(registers);
-    const cake__voter_entry_t voter_entries[] = {
-        now->voters[0], now->voters[1], now->voters[2], {4, voting->nodes[4].registers->acceptor_status.storage}};
-    const cake__configuration_t joint = cake__configuration_joint(now, voter_entries, CAKE_COUNT_OF(voter_entries));
     char name[CAKE__SUCCESSOR_NAME_LEN];
     cake__buf_t value = {.alloc = registers->alloc};
-    cake__put_configuration(&value, &joint);
+    cake__put_configuration(&value, &proposal->next);
     const int err = cake__register_own(registers, CAKE__CALL_PLAIN, cake__successor_name(now->epoch, name),
                                        &(cake__paxos_change_t){CAKE__PAXOS_PUT, .value = cake__buf_slice(&value)},
                                        ignore_result, NULL);
@@ -419,18 +433,105 @@ static int propose_fourth_voter(void *arg)
     return err;
 }
 
+static void propose_silently(voting_t *voting, proposal_t proposal)
+{
+    assert_int_equal(cake__registers_run(proposal.registers, store_proposal, &proposal), 0);
+    pass_ms(voting, 1000);
+}
+
 /* The proposal would otherwise take effect at the next change, when node 4 may have lost its disk. */
 static void a_restarted_coordinator_completes_its_interrupted_proposal(void **state)
 {
     voting_t voting = {0};
     voting_open(&voting, 4);
-    assert_int_equal(cake__registers_run(voting.nodes[1].registers, propose_fourth_voter, &voting), 0);
-    pass_ms(&voting, 1000);
+    propose_silently(&voting, make_proposal(&voting, "1234"));
     assert_acceptors(&voting, 1, "123");
     crash(&voting, 1);
     restart(&voting, 1);
     pass_ms(&voting, 5000);
     assert_acceptors(&voting, 1, "1234");
+    voting_close(&voting);
+}
+
+/* ---- Reverting a change ------------------------------------------------------------------------------------------ */
+
+/* Two of the new voters 1, 2 and 4 lose their disks, but two of the old voters 1, 2 and 3 keep theirs. */
+static void a_change_whose_new_voters_lose_their_disks_is_reverted(void **state)
+{
+    for (int is_manual = 0; is_manual <= 1; is_manual++) {
+        voting_t voting = {.options.is_manual = is_manual};
+        voting_open(&voting, 4);
+        assert_int_equal(put_if(&voting, 1, "a", "kept", 0, NULL), 0);
+        propose_silently(&voting, make_proposal(&voting, "124"));
+        wipe(&voting, 4);
+        wipe(&voting, 1);
+        restart(&voting, 4);
+        restart(&voting, 1);
+        pass_ms(&voting, 3 * PATIENCE_MS);
+        assert_int_equal(put_if(&voting, 4, "a", "second", 0, NULL), CAKE_ECONFLICT);
+        assert_int_equal(state_of(&voting, 1).epoch, is_manual ? 3 : 5); /* Node 1 replaces its disk automatically. */
+        assert_int_equal(change_to(&voting, 2, "124"), 0);
+        assert_register(&voting, 1, "a", "kept");
+        voting_close(&voting);
+    }
+}
+
+static int stall_in_joint_epoch(void *arg)
+{
+    const proposal_t *proposal = arg;
+    proposal->registers->controller->is_busy = true;
+    cake__configuration_learn(proposal->registers, &proposal->next);
+    return 0;
+}
+
+/* The voters change from 1, 2 and 3 to 1, 4 and 5. The coordinator does not continue until it is restarted. */
+static proposal_t begin_stalled_change(voting_t *voting)
+{
+    voting_open(voting, 5);
+    proposal_t proposal = make_proposal(voting, "145");
+    propose_silently(voting, proposal);
+    assert_int_equal(cake__registers_run(proposal.registers, stall_in_joint_epoch, &proposal), 0);
+    pass_ms(voting, 2000);
+    return proposal;
+}
+
+static void a_change_waits_for_new_voters_until_they_would_be_replaced(void **state)
+{
+    for (int is_manual = 0; is_manual <= 1; is_manual++) {
+        voting_t voting = {.options.is_manual = is_manual};
+        (void)begin_stalled_change(&voting);
+        crash(&voting, 3);
+        assert_int_equal(put_if(&voting, 2, "a", "written in the joint epoch", 0, NULL), 0);
+        restart(&voting, 3);
+        crash(&voting, 4);
+        crash(&voting, 5);
+        crash(&voting, 1);
+        pass_ms(&voting, 28 * PATIENCE_MS);
+        assert_int_equal(state_of(&voting, 2).epoch, 2);
+        pass_ms(&voting, 7 * PATIENCE_MS); /* This includes the time that gossip needs to notice the crashes. */
+        assert_int_equal(state_of(&voting, 2).epoch, is_manual ? 2 : 3);
+        if (!is_manual)
+            assert_register(&voting, 3, "a", "written in the joint epoch");
+        voting_close(&voting);
+    }
+}
+
+/* The new voters may have acknowledged writes in the final epoch, which the old voters do not have. */
+static void a_change_that_has_been_completed_is_not_reverted(void **state)
+{
+    voting_t voting = {0};
+    proposal_t proposal = begin_stalled_change(&voting);
+    proposal.next = cake__configuration_final(&proposal.next);
+    propose_silently(&voting, proposal);
+    wipe(&voting, 4);
+    wipe(&voting, 5);
+    restart(&voting, 4);
+    restart(&voting, 5);
+    crash(&voting, 1);
+    restart(&voting, 1);
+    pass_ms(&voting, PATIENCE_MS);
+    assert_int_equal(state_of(&voting, 2).epoch, 3);
+    assert_refused(&voting, 2, CAKE_ENOTENOUGHNODES, "voters 4, 5 have lost their disks");
     voting_close(&voting);
 }
 
@@ -453,6 +554,9 @@ int main(void)
         cmocka_unit_test(an_automatic_change_does_not_refuse_an_order),
         cmocka_unit_test(a_delayed_suggestion_does_not_undo_a_later_change),
         cmocka_unit_test(a_restarted_coordinator_completes_its_interrupted_proposal),
+        cmocka_unit_test(a_change_whose_new_voters_lose_their_disks_is_reverted),
+        cmocka_unit_test(a_change_waits_for_new_voters_until_they_would_be_replaced),
+        cmocka_unit_test(a_change_that_has_been_completed_is_not_reverted),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

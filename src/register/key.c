@@ -66,11 +66,22 @@ static void rest(cake__register_key_t *key)
 
 /* ---- a round ----------------------------------------------------------------------------------------------------- */
 
+/* Returns the configuration whose quorum decides the key's rounds. The result may point to `copy`. */
+static const cake__configuration_t *find_deciders(const cake__register_key_t *key, cake__configuration_t *copy)
+{
+    if (!key->is_reverting)
+        return cake__configuration(key->registers);
+    *copy = *cake__configuration(key->registers);
+    copy->new = 0;
+    return copy;
+}
+
 /* A quorum may still come meanwhile. The first refusal is mostly for a promise that was out of date, not of a rival. */
 static void back_off(cake__register_key_t *key, bool is_refused)
 {
     cake_env_t *env = key->registers->env;
-    const bool is_lost = cake__poll_is_lost(&key->proposer.poll, cake__configuration(key->registers));
+    cake__configuration_t copy;
+    const bool is_lost = cake__poll_is_lost(&key->proposer.poll, find_deciders(key, &copy));
     if (!is_lost && (!is_refused || key->again.is_armed))
         return;
     const uint64_t most_ns = 2 * CAKE_NS_PER_MS
@@ -159,7 +170,8 @@ static void on_answer(cake__question_t *question, unsigned voter, const cake__re
 {
     cake__register_key_t *key = CAKE_CONTAINER_OF(question, cake__register_key_t, question);
     cake__proposer_t *proposer = &key->proposer;
-    const cake__configuration_t *configuration = cake__configuration(key->registers);
+    cake__configuration_t copy;
+    const cake__configuration_t *configuration = find_deciders(key, &copy);
     if (answer->verdict != CAKE__SAYS_YES) {
         proposer->poll.missed |= 1u << voter;
         back_off(key, answer->verdict == CAKE__SAYS_NO);
@@ -213,6 +225,7 @@ void cake__key_queue(cake__register_key_t *key, cake__register_call_t *call)
     const bool is_lone = caller == key->caller && cake__list_is_empty(&key->queued) && !key->is_running;
     key->lone_calls = is_lone ? key->lone_calls + 1 : 0;
     key->caller = caller;
+    key->is_reverting = call->kind == CAKE__CALL_REVERT;
     call->is_alone = key->lone_calls >= LONE_CALLS;
     call->key = key;
     cake__list_push_back(&key->queued, &call->link);
