@@ -112,6 +112,15 @@ static void check_envelopes(cake_slice_t bytes)
         cake__put_bytes(&second, bytes.data, bytes.len);
         assert_equal_and_free(&first, &second);
     }
+    cake__host_report_t report;
+    if (cake__host_report_decode(bytes, &report)) {
+        cake__reader_t calls = cake__reader(report.calls.data, report.calls.len);
+        for (cake__remote_call_t call; cake__remote_call_read(&calls, &call);)
+            CAKE_ASSERT(call.key.len + call.args.len < call.bytes.len);
+        cake__host_report_encode(&report, &first);
+        cake__put_bytes(&second, bytes.data, bytes.len);
+        assert_equal_and_free(&first, &second);
+    }
     for (cake__reader_t replies = cake__reader(bytes.data, bytes.len); cake__reader_left(&replies) > 0;)
         CAKE_ASSERT(cake__reply_take(&replies).len > 0 || replies.err != 0);
 }

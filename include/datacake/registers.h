@@ -396,7 +396,8 @@ CAKE_API int cake_registers_list_async(cake_registers_t *registers, const char *
  * - CAKE_EINVAL: count is greater than CAKE_ACCEPTORS_MAX, or ids names a node twice.
  * - CAKE_ENOTENOUGHNODES: A required node is unreachable or has not opened its registers.
  * - CAKE_EBUSY: Another change of the acceptors is in progress.
- * - CAKE_ETIMEDOUT: The change made no progress for 30 seconds. It resumes automatically when it can.
+ * - CAKE_ETIMEDOUT: The change made no progress for 30 seconds. It resumes automatically when it can, and is reverted
+ *   if most of the new acceptors are lost or due for replacement.
  * - CAKE_EDEADLK: The call was made on the event loop thread.
  * - CAKE_ENOMEM or CAKE_ECLOSED: The node is out of memory, or the registers are closing. */
 CAKE_API int cake_registers_change(cake_registers_t *registers, const uint16_t *ids, size_t count,

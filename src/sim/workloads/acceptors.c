@@ -279,7 +279,8 @@ bool cake__have_acceptors_quorum(cake__trial_t *trial, char *why, size_t size)
         return false;
     }
     if (!cake__is_quorum(configuration, left)) {
-        rescue(trial);
+        if (!cake__is_majority(left, configuration->old)) /* Otherwise the old voters must end the joint epoch. */
+            rescue(trial);
         return false;
     }
     return true;
