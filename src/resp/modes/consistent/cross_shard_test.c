@@ -107,6 +107,28 @@ static void independent_calls_share_a_round(void **state)
     close_fixture(&fixture);
 }
 
+static void a_loop_that_pops_needs_few_rounds(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    assert_script(&fixture, "for i=1,500 do R('RPUSH',far,i) end return 1", ":1;");
+    move_nodes_apart(&fixture.site);
+    assert_script(&fixture,
+                  "while 1 do local j=R('LPOP',far) if not j then return R('GET',own) end R('INCRBY',own,j) end",
+                  "$6125250;");
+    assert_in_range(fixture.rounds, 2, 16);
+    close_fixture(&fixture);
+}
+
+static void a_script_that_never_repeats_its_calls_fails_early(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    assert_script(&fixture, "R('INCR',own) R('SET',far,os.clock())", "-ERR the script sends other commands to ;");
+    assert_script(&fixture, "return R('EXISTS',own,far)", ":0;");
+    close_fixture(&fixture);
+}
+
 static void a_command_moves_only_the_members_that_it_needs(void **state)
 {
     fixture_t fixture;
@@ -347,6 +369,8 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(independent_calls_share_a_round),
+        cmocka_unit_test(a_loop_that_pops_needs_few_rounds),
+        cmocka_unit_test(a_script_that_never_repeats_its_calls_fails_early),
         cmocka_unit_test(a_command_moves_only_the_members_that_it_needs),
         cmocka_unit_test(each_run_draws_the_same_random_numbers),
         cmocka_unit_test(a_guess_can_neither_loop_nor_fail),

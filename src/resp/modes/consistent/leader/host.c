@@ -12,10 +12,13 @@
     "the command, script or transaction uses keys of other shards more than 100000 times, or sends them more than "    \
     "128 MiB; nothing was written. Divide the work, or give the keys the same hash tag"
 
+/* The results of the calls with the same bytes form a list, whose first element has the last three members. */
 typedef struct cake__prediction {
     cake_slice_t result;
-    struct cake__prediction *next; /* This prediction belongs to the next call with the same bytes. */
-    struct cake__prediction *last; /* Only the first prediction of a call has this pointer. */
+    struct cake__prediction *next;
+    struct cake__prediction *last;
+    struct cake__prediction *unused;
+    size_t repeats; /* The last result may be repeated this often. */
 } cake__prediction_t;
 
 static cake__host_run_t *host_of(cake__runner_t *runner)
@@ -41,34 +44,49 @@ void cake__host_free(cake__host_run_t *host)
 
 /* ---- Calls ------------------------------------------------------------------------------------------------------- */
 
+static cake__reader_t read_transcript(const cake__host_run_t *host)
+{
+    cake__reader_t reader = cake__reader(host->transcript.data, host->transcript.len);
+    if (host->transcript.len > 0)
+        (void)cake__get_u8(&reader);
+    return reader;
+}
+
 /* Without memory, the run just has fewer predictions. */
 static void index_predictions(cake__runner_t *runner)
 {
     cake__host_run_t *host = host_of(runner);
     size_t count = 0;
-    for (cake__reader_t reader = host->unmatched; cake__reader_left(&reader) > 0 && reader.err == 0; count++)
+    for (cake__reader_t reader = read_transcript(host); cake__reader_left(&reader) > 0 && reader.err == 0; count++)
         (void)cake__get_string(&reader, SIZE_MAX);
     host->predictions = count < 2 ? NULL : cake__calloc(runner->context.alloc, count / 2, sizeof *host->predictions);
+    cake__reader_t reader = read_transcript(host);
     for (size_t i = 0; host->predictions != NULL && i < count / 2; i++) {
-        const cake_slice_t call = cake__get_string(&host->unmatched, SIZE_MAX);
+        const cake_slice_t call = cake__get_string(&reader, SIZE_MAX);
         cake__prediction_t *own = &host->predictions[i], *first = cake__map_get(&host->predictions_by_call, call);
-        *own = (cake__prediction_t){cake__get_string(&host->unmatched, SIZE_MAX), .last = own};
-        if (first != NULL)
-            first->last = first->last->next = own;
-        else if (cake__map_put(&host->predictions_by_call, call, own) != 0)
+        own->result = cake__get_string(&reader, SIZE_MAX);
+        if (first == NULL && cake__map_put(&host->predictions_by_call, call, first = own) != 0)
             break;
+        if (first != own)
+            first->last->next = own;
+        first->last = own;
+        first->repeats++;
+        if (first->unused == NULL && reader.at > host->unmatched.at)
+            first->unused = own;
     }
 }
 
-/* Calls with the same bytes get their results in order. */
+/* A loop that pops until its key is empty repeats one call. The guess that it continues doubles its calls
+ * in each round. */
 static cake_slice_t predict(cake__host_run_t *host, cake_slice_t call)
 {
     cake__prediction_t *first = cake__map_get(&host->predictions_by_call, call);
-    if (first == NULL)
+    if (first == NULL || (first->unused == NULL && first->repeats == 0))
         return cake__slice(NULL, 0);
-    const cake_slice_t result = first->result;
-    *first = first->next != NULL ? *first->next : (cake__prediction_t){{NULL, 0}};
-    return result;
+    const cake__prediction_t *chosen = first->unused != NULL ? first->unused : first->last;
+    first->repeats -= first->unused == NULL;
+    first->unused = chosen->next;
+    return chosen->result;
 }
 
 static bool is_confirmed(const cake__host_run_t *host)
@@ -268,9 +286,7 @@ void cake__host_begin_unit(cake__runner_t *runner)
 {
     cake__host_run_t *host = host_of(runner);
     host->is_active = true;
-    host->unmatched = cake__reader(host->transcript.data, host->transcript.len);
-    if (host->transcript.len > 0)
-        (void)cake__get_u8(&host->unmatched);
+    host->unmatched = read_transcript(host);
     host->report = (cake__host_report_t){.clock_ms = runner->context.txn.now_ms};
     host->call_count = host->diverged_count = 0;
     host->is_killed = host->had_copies = host->has_local_use = false;

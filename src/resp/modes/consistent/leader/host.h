@@ -34,7 +34,7 @@ typedef struct cake__host_run {
     uint64_t cutoff_ns;                   /* A script that has diverged ends at this time. */
     bool is_guessing;                     /* The current command only produces a guess, so it may use any key. */
     bool is_killed;                       /* A client has killed the script. */
-    struct cake__prediction *predictions; /* These are the unmatched calls, whose results are the best guesses. */
+    struct cake__prediction *predictions; /* The results of the transcript are the best guesses. */
     cake__map_t predictions_by_call;
 
     cake_slice_t script_key;          /* The current script declares this key first, unless the data is NULL. */

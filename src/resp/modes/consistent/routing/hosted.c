@@ -20,6 +20,7 @@
 #define LOCKING_READS    4u   /* After so many failed validations, a read locks its keys. */
 #define PATIENT_ROUNDS   8u   /* In this round, a script moves to the shard that gets most of its commands. */
 #define BUNDLE_ROUNDS    32u  /* A bundle gives up after this many rounds. */
+#define STALLED_ROUNDS   100u /* A unit fails after so many rounds in which no longer prefix of its calls has matched. */
 #define RESERVED_MS      250u /* A reservation lasts this long, plus several times the latest round. */
 
 /* A timeout is due to the unit itself after so many rounds without an obstacle, or if its calls have this size. */
@@ -144,6 +145,13 @@ static bool has_time_left(cake__routing_t *route)
     const unsigned rounds = route->hosting.rounds;
     if (is_bundle(route) && rounds >= BUNDLE_ROUNDS) {
         cake__coordinator_fail(route, route->decider, CAKE_EBUSY);
+        return false;
+    }
+    if (rounds - route->hosting.advanced_rounds >= STALLED_ROUNDS) {
+        answer_with_error(route,
+                          cake__slice_str("-ERR the script sends other commands to other shards in each run, for "
+                                          "example because it uses os.clock or INFO; nothing was written. Pass "
+                                          "such values as arguments\r\n"));
         return false;
     }
     if (now_ns(route) - route->start_ns < timeout_ms * CAKE_NS_PER_MS)
@@ -423,6 +431,10 @@ static void take_report(cake__routing_t *route)
     if (!cake__host_report_decode(cake__buf_slice(&hosting->bytes), &hosting->report)) {
         cake__coordinator_fail(route, host, CAKE_EPARSE);
         return;
+    }
+    if (hosting->report.certain_len > hosting->longest_len || hosting->rounds == hosting->obstructed_rounds + 1) {
+        hosting->longest_len = hosting->report.certain_len;
+        hosting->advanced_rounds = hosting->rounds;
     }
     if (hosting->report.has_writes)
         note_reservation(hosting, host->shard);

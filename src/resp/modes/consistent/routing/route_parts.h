@@ -58,6 +58,8 @@ typedef struct cake__hosting {
     uint64_t round_ns; /* The current round has begun at this time. */
     unsigned rounds;
     unsigned obstructed_rounds; /* The latest obstacle has come after this many rounds. */
+    unsigned advanced_rounds;   /* This round has had the most certain calls since then, which had longest_len bytes. */
+    uint64_t longest_len;
     unsigned wasted_prepares;
     unsigned conflicts;  /* So many validations have failed. */
     unsigned avoidances; /* After one, the shard `avoided` gets no guessed calls. After two, no shard does. */
