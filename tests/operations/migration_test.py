@@ -640,7 +640,7 @@ def test_a_sharded_database_is_migrated_exported_and_imported(cluster: Cluster) 
             write(source, "SELECT 1", "FLUSHDB", "SELECT 0", "MSET a 1 b 2", "RENAME list renamed", "MOVE text 1",
                   "SUNIONSTORE union names numbers", "SELECT 1", "INCR count", "SELECT 0", "INCR count")
             migration.finish()
-            assert re.findall(r"rejected the source's (\w+)", migration.log.read_text()) == ["SUNIONSTORE"]
+            assert "rejected the source's" not in migration.log.read_text()
         assert_equal(source, client, 2)
         assert [client("FCALL", "hello", 1, key) for key in "ab"] == [b"hi", b"hi"]
 
@@ -655,13 +655,17 @@ def test_a_sharded_database_is_migrated_exported_and_imported(cluster: Cluster) 
         directory = enable_append_only(source, has_preamble=True)
         write(source, "MSET a 3 b 4", "RENAME renamed list", "SADD from x y", "SADD to z", "EXPIRE to 3600",
               "SMOVE from to x", "SMOVE from new y", "RPUSH queue 1 2 3", "LMOVE queue busy LEFT RIGHT",
-              "RPOPLPUSH queue busy", "SORT busy STORE sorted",
+              "RPOPLPUSH queue busy", "SORT busy BY weight:* STORE sorted",
               "SUNIONSTORE union to to missing new", "ZUNIONSTORE scores 2 to new WEIGHTS 1 2", "BITOP OR bits a b",
               "ZRANGESTORE best scores 0 0", "GEOADD map 13 52 to", "GEORADIUS map 13 52 1 km STORE near")
+        # The import clock must apply on all shards, because these sets have expired when the import runs.
+        write(source, "MULTI", *(f"SADD brief:{i} {i}" for i in range(8)), *(f"PEXPIRE brief:{i} 1" for i in range(8)),
+              "SUNIONSTORE lasting " + " ".join(f"brief:{i}" for i in range(8)), "EXEC")
+        wait_for("the expiry time", lambda: not source("KEYS", "brief:*"))
         assert node.run("import", directory, "--replace").status == 0
         assert_equal(source, client, 2)
-        write(source, "SORT busy BY weight:* STORE sorted")
-        refused(node.run("import", directory, "--replace", "--progress=none"), 5, "SORT", "import dump.rdb")
+        write(source, "SWAPDB 0 1")
+        refused(node.run("import", directory, "--replace", "--progress=none"), 5, "SWAPDB", "import dump.rdb")
 
 
 def test_a_migration_replaces_and_follows_strong_keys(cluster: Cluster) -> None:

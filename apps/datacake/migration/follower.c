@@ -42,7 +42,8 @@
     "RENAME RENAMENX COPY MOVE SWAPDB LMOVE RPOPLPUSH SMOVE BITOP SUNIONSTORE SINTERSTORE SDIFFSTORE ZDIFFSTORE "      \
     "ZRANGESTORE " INEXACT_COMMANDS
 
-/* A sharded database accepts these commands on several slots, but not in the transactions that fences require. */
+/* A sharded database with a node of version 0.4.0 accepts these commands on several slots, but not in the transactions
+ * that fences require. */
 #define TOP_LEVEL_COMMANDS "RENAME RENAMENX COPY MOVE MSETNX"
 
 /* These commands have a key after their first argument. */

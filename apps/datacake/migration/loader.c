@@ -391,18 +391,14 @@ static int elements_read(loader_t *loader, cake_rdb_reader_t *reader, const cake
     return err != 0 ? err : as_error(key_end(loader));
 }
 
-void loader_add_temporary_prefix(text_t *out, unsigned slot)
-{
-    char tag[NUMBER_TEXT_MAX] = "0";
-    for (unsigned number = 1; cake_redis_slot(WORD(tag)) != slot; number++)
-        snprintf(tag, sizeof tag, "%u", number);
-    text_printf(out, "datacake-restore:{%s}:", tag);
-}
-
 /* The name is in the slot of the key. A repeated run chooses the same name, and deletes a remnant. */
 static void name_staged_key(text_t *staged, cake_slice_t name)
 {
-    loader_add_temporary_prefix(staged, cake_redis_slot(name));
+    const unsigned slot = cake_redis_slot(name);
+    char tag[NUMBER_TEXT_MAX] = "0";
+    for (unsigned number = 1; cake_redis_slot(WORD(tag)) != slot; number++)
+        snprintf(tag, sizeof tag, "%u", number);
+    text_printf(staged, "datacake-restore:{%s}:", tag);
     text_append(staged, name.data, name.len);
 }
 

@@ -69,9 +69,6 @@ void loader_abandon(loader_t *loader);
 /* Replaces a key with the value of a DUMP payload. */
 bool loader_restore(loader_t *loader, const cake_rdb_record_t *key, cake_slice_t dump);
 
-/* Appends the beginning of a temporary name, which has a hash tag of this slot. */
-void loader_add_temporary_prefix(text_t *out, unsigned slot);
-
 /* Deletes a key. A name that is too long for the database is allowed. */
 bool loader_delete(target_t *target, unsigned db, cake_slice_t name);
 

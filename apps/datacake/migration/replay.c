@@ -1,7 +1,6 @@
 #include "migration/replay.h"
 
 #include "common/clock.h"
-#include "migration/cross_slot.h"
 #include "migration/loader.h"
 
 #include <assert.h>
@@ -144,8 +143,8 @@ static size_t find_relative_ttl(resp_words_t command, int64_t *unit_ms)
     return word_is_among(name, "RESTORE") && !word_is_among(command.words[2], "0") ? 2 : 0;
 }
 
-/* Redis has accepted the command, so another attempt would meet the same difference, such as a script that uses
- * several slots of a sharded database. */
+/* Redis has accepted the command, so another attempt would meet the same difference, such as SWAPDB in a sharded
+ * database, or keys in several slots on a node of version 0.4.0. */
 static bool on_replayed(void *arg, target_reply_t *answered)
 {
     target_t *target = arg;
@@ -162,8 +161,6 @@ static bool on_replayed(void *arg, target_reply_t *answered)
 
 static bool write_replayed(const replay_t *replay, resp_words_t command)
 {
-    if (replay->db < CAKE_REDIS_DBS_MAX && (replay->sharded_dbs >> replay->db & 1) != 0)
-        return cross_slot_send(replay->target, replay->db, command, on_replayed);
     return target_send(replay->target, replay->db, command, on_replayed, replay->target);
 }
 
@@ -258,23 +255,12 @@ static bool hold_clock(replay_t *replay)
                         target->link.address->name));
 }
 
-static bool find_sharded_dbs(replay_t *replay)
-{
-    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
-        bool is_sharded = false;
-        if ((replay->dbs >> db & 1) != 0 && !cross_slot_probe(replay->target, db, &is_sharded))
-            return false;
-        replay->sharded_dbs |= (uint32_t)is_sharded << db;
-    }
-    return true;
-}
-
 static bool write_files(replay_t *replay)
 {
     target_t *target = replay->target;
     replay->has_written = true;
     replay->now_ms = wall_ms();
-    if (!flush_dbs(replay, UINT32_MAX) || !find_sharded_dbs(replay) || !read_files(replay, true))
+    if (!flush_dbs(replay, UINT32_MAX) || !read_files(replay, true))
         return false;
     const bool was_held = target->clock_ms != 0;
     if (!target_hold_clock(target, 0) || !target_drain(target))

@@ -22,11 +22,10 @@ typedef struct replay {
     uint64_t keys; /* The databases have this many keys at the end. */
     bool has_libraries;
 
-    uint32_t sharded_dbs; /* The databases in this mask reject commands across slots. */
-    unsigned db;          /* The current file has selected this database. */
-    uint64_t now_ms;      /* Relative TTLs count from this time. */
-    json_t *names;        /* The names of this object are the commands that the node is known to have. */
-    const char *path;     /* This is the current file. */
+    unsigned db;      /* The current file has selected this database. */
+    uint64_t now_ms;  /* Relative TTLs count from this time. */
+    json_t *names;    /* The names of this object are the commands that the node is known to have. */
+    const char *path; /* This is the current file. */
 } replay_t;
 
 /* Checks all files and the target, and then writes. */
