@@ -440,8 +440,8 @@ typedef void (*cake_redis_pause_fn)(int err, void *arg);
  * CAKE_EINVAL if no database is consistent, and CAKE_EVERSION if the version of a node has no shards. */
 CAKE_API int cake_redis_pause_moves_async(cake_redis_t *redis, bool is_paused, cake_redis_pause_fn fn, void *arg);
 
-/* A *shard check* observes the commands of this node's clients on a consistent database, and counts those that the
- * database would reject if it were sharded. The commands still run normally. */
+/* A *shard check* observes the commands of this node's clients on a consistent database, and counts those that would
+ * need a transaction across shards, or be rejected, if the database were sharded. The commands still run normally. */
 
 /* This is the longest duration of a shard check, one day. */
 #define CAKE_REDIS_SHARD_CHECK_MAX_MS 86400000u
@@ -460,6 +460,22 @@ typedef struct cake_redis_rejection {
     uint64_t count;
 } cake_redis_rejection_t;
 
+/* This struct counts the calls of one command that need a transaction across shards for one reason, unless their keys
+ * happen to be on one shard. */
+typedef struct cake_redis_cost {
+    /* This is the name of the command in lowercase. All commands between MULTI and EXEC count as one call of "multi". */
+    const char *command;
+    /* This text explains why the calls can involve several shards. */
+    const char *reason;
+    /* This is the first call, in ASCII. It has the command's name, script and keys, but no values. */
+    const char *example;
+    /* This hash tag, with its braces, would suit the keys of the example. The text is empty if the keys have no common
+     * prefix and no tag, or if no tag would help. */
+    const char *hash_tag;
+    /* This is the number of calls. */
+    uint64_t count;
+} cake_redis_cost_t;
+
 /* These are the results of a shard check. */
 typedef struct cake_redis_shard_check {
     /* This is the number of the database. */
@@ -472,6 +488,12 @@ typedef struct cake_redis_shard_check {
     const cake_redis_rejection_t *rejections;
     /* This is the number of entries in rejections. */
     size_t rejection_count;
+    /* This many of the examined commands belong to the calls in costs. */
+    uint64_t cross_shard_commands;
+    /* This array has the calls that can need a transaction across shards. */
+    const cake_redis_cost_t *costs;
+    /* This is the number of entries in costs. */
+    size_t cost_count;
 } cake_redis_shard_check_t;
 
 /* A function of this type receives the results of a shard check. It runs on the event loop thread and must not block.

@@ -18,7 +18,7 @@ def transact(client, *commands):
     return client("EXEC")
 
 
-def test_check_counts_the_rejected_commands_of_all_nodes(cluster):
+def test_check_counts_the_costs_of_all_nodes(cluster):
     nodes = start_together(cluster, *CONSISTENT)
     first, second, worker = (Client(node) for node in nodes)
     assert nodes[0].ask("GET", "/cluster/shards/check").status == 404
@@ -28,33 +28,72 @@ def test_check_counts_the_rejected_commands_of_all_nodes(cluster):
     wait_for("the blocked client", lambda: get_info(Client(nodes[2]), "clients")["blocked_clients"] == "1")
     assert nodes[0].ask("POST", "/cluster/shards/check?db=0&seconds=3600").json()["nodes"] == [1, 2, 3]
 
-    accepted = [("MSET", "a", "1", "b", "2"), ("RENAME", "a", "c"), ("SUNION", "{s}1", "{s}2"), ("DBSIZE",),
-                ("EVAL", GET_ARGUMENT, 1, "{s}1", "{s}2"), ("SORT", "{s}1", "BY", "{s}*")]
-    for command in accepted:
-        first(*command)
-    transact(first, ("EVAL", GET_ARGUMENT, 1, "b", "b"), ("GET", "c"), ("DEL", "x", "y"))
+    first("GET", "a")
     for client in first, second:
         client("SUNION", "x", "y")
     second("EVAL", "return 1", 2, "x", "y", "secret")
-    second("SORT", "x", "BY", "weight:*")
-    transact(second, ("GET", "c"), ("EVAL", GET_ARGUMENT, 1, "b", "c"), ("RENAME", "c", "d"), ("SELECT", 1),
-             ("SUNION", "x", "y"))
+    transact(second, ("SET", "a", "secret"), ("GET", "b"), ("GET", "c"), ("SELECT", 1))
     second("SINTER", "x", "y")  # This client has selected another database.
 
     for _ in range(2):
         result = nodes[1].ask("GET", "/cluster/shards/check").json()
-        assert result["rejections"][0]["command"] == "sunion" and not result["missing_nodes"], result
-        assert {(row["example"], row["in_multi"], row["count"]) for row in result["rejections"]} == {
-            ("SUNION x y", False, 2), ("EVAL return 1 x y", False, 1), ("SORT x", False, 1), ("RENAME c d", True, 1),
-            (f"EVAL {GET_ARGUMENT} b calls GET c", True, 1), ("BLPOP queue:a queue:b", False, 1)}, result
+        assert result["costs"][0]["command"] == "sunion" and not result["missing_nodes"], result
+        assert (result["commands"], result["cross_shard_commands"], result["rejections"]) == (9, 8, []), result
+        assert {(row["command"], row["example"], row["count"]) for row in result["costs"]} == {
+            ("sunion", "SUNION x y", 2), ("eval", "EVAL return 1 x y", 1), ("multi", "SET a and GET b", 1),
+            ("blpop", "BLPOP queue:a queue:b", 1)}, result
 
     refused(nodes[0].run("shards", "--check", "15"), 5, "database 15 is not consistent")
     outcome = nodes[0].run("shards", "--check", "0", "--seconds", "1")
-    assert outcome.status == 9 and "BLPOP queue:a queue:b" in outcome.out.decode(), outcome.out
-    assert "would reject 1 of 1 commands" in outcome.out.decode(), outcome.out
+    assert outcome.status == 0 and b"BLPOP queue:a queue:b" in outcome.out, outcome.out
+    assert b"the hash tag {queue}" in outcome.out and b"Up to 1 of 1 commands" in outcome.out, outcome.out
     first("SUNION", "x", "y")
     result = nodes[0].ask("GET", "/cluster/shards/check").json()
     assert not result["running"] and result["commands"] == 1, result
+
+
+def observe(node, *commands):
+    """Returns the results of a check of database 0, during which a new client runs the commands."""
+    assert node.ask("POST", "/cluster/shards/check?db=0").status == 200
+    client = Client(node)
+    for command in commands:
+        client(*(command.split() if isinstance(command, str) else command))
+    return node.ask("GET", "/cluster/shards/check").json()
+
+
+def test_check_explains_each_cost(cluster):
+    node = cluster.add(*CONSISTENT, "--storage=memory")
+    get = ("EVAL", GET_ARGUMENT)
+    for commands in (["MSET {s}1 a {s}2 b", "DBSIZE", "KEYS *", "SORT {s}3 BY {s}*", "WATCH a b", "SWAPDB 1 2"],
+                     [(*get, 1, "{s}1", "{s}2"), (*get, 0, "a")], ["SELECT 1", "MGET a b", "MOVE a 2", "FLUSHDB"],
+                     ["WATCH {s}1", "MULTI", "GET {s}2", "PING", "EXEC"]):
+        result = observe(node, *commands)
+        assert not result["costs"] and not result["rejections"], (commands, result)
+
+    for commands, reason, example, tag in (
+            (["MGET user:12:cart user:12:orders"], "several hash slots", None, "{user:12}"),
+            (["MGET user:12 user:123"], "several hash slots", None, "{user}"),
+            (["MGET user:123 user:12"], "several hash slots", None, "{user}"),
+            (["MGET jobs:failed jobs {ours}:1 {theirs}:1"], "several hash slots", None, "{ours}"),
+            (["MGET celery celery\x06\x163"], "several hash slots", "MGET celery celery??3", "{celery}"),
+            (["MGET a{}:1 a{}:2"], "several hash slots", None, "{a}"),
+            ([f"MGET {'k' * 49}:1 {'k' * 49}:2"], "several hash slots", f"MGET {'k' * 48}... {'k' * 48}...", None),
+            (["RENAME ab ac"], "several hash slots", None, None),
+            ([(*get, 1, "q:wait", "q:7")], "undeclared", f"EVAL {GET_ARGUMENT} q:wait calls GET q:7", "{q}"),
+            (["SORT x BY weight:*"], "pattern", "SORT x", "{x}"),
+            (["WATCH t:1", "MULTI", "GET t:2", "EXEC"], "watched", "GET t:2 after WATCH t:1", "{t}"),
+            (["MULTI", "MGET t:1 t:2", "DBSIZE", "EXEC"], "whole database", "MGET t:1 t:2 and DBSIZE", None),
+            (["MULTI", "GET a", "SELECT 1", "GET a", "EXEC"], "several databases", "GET a and GET a", None),
+            (["SELECT 1", "COPY a a DB 0"], "several databases", "COPY a a", None),
+            (["MOVE a 1"], "several databases", "MOVE a", None),
+            (["SELECT 1", "FLUSHALL"], "whole database", "FLUSHALL", None)):
+        result = observe(node, *commands)
+        (cost,) = result["costs"]
+        assert reason in cost["reason"] and (cost["example"], cost["hash_tag"]) == (example or commands[0], tag), cost
+        assert 0 < result["cross_shard_commands"] <= result["commands"] and not result["rejections"], result
+
+    result = observe(node, "SELECT 1", "SWAPDB 1 0")
+    assert [row["command"] for row in result["rejections"]] == ["swapdb"] and not result["costs"], result
 
 
 def test_a_pause_keeps_the_replicas_in_place_when_a_node_joins(cluster):
@@ -83,7 +122,8 @@ def assert_check_predicts_rejections(node):
     commands = [("MGET", "a", "b"), ("MSETNX", "a", 1, "b", 2), ("RENAME", "a", "b"), ("COPY", "a", "b"),
                 ("MOVE", "a", 2), ("COPY", "a", "a", "DB", 2), ("SUNION", "x", "y"), ("SUNION", "{x}1", "{x}2"),
                 ("DBSIZE",), ("KEYS", "a"), ("GET", "a"), ("GET", "b"), ("SORT", "list", "BY", "weight:*"),
-                ("SORT", "list", "GET", "{list}*"), ("PUBLISH", "channel", "text"), ("SPUBLISH", "b", "text")]
+                ("SORT", "list", "GET", "{list}*"), ("PUBLISH", "channel", "text"), ("SPUBLISH", "b", "text"),
+                ("SWAPDB", "DATABASE", 2)]
     runs = {"alone": lambda client, command: client(*command), "in MULTI": transact,
             "in a script": lambda client, command: client("EVAL", call, 1, "a", *command),
             "in a script without keys": lambda client, command: client("EVAL", call, 0, *command)}
@@ -94,10 +134,10 @@ def assert_check_predicts_rejections(node):
             for client in sharded, unsharded:
                 transact(client, ("SET", "a", 1), ("RPUSH", "list", 1))
             assert node.ask("POST", "/cluster/shards/check?db=1").status == 200
-            run(unsharded, command)
+            run(unsharded, [1 if word == "DATABASE" else word for word in command])
             predicted = node.ask("GET", "/cluster/shards/check").json()["rejections"]
-            reply = str(run(sharded, command))
-            if bool(predicted) != ("CROSSSLOT" in reply or "EXECABORT" in reply):
+            reply = str(run(sharded, [0 if word == "DATABASE" else word for word in command]))
+            if bool(predicted) != any(word in reply for word in ("CROSSSLOT", "EXECABORT", "sharded database")):
                 wrong.append((command, name, predicted, reply))
     assert not wrong, "\n".join(map(str, wrong))
 

@@ -60,8 +60,7 @@ def check_commands_across_shards(client, other):
         assert client("WATCH", *SPREAD) == b"OK" and other("APPEND", changed, "!")
         assert pipeline(client, [("MULTI",), ("DEL", *SPREAD), ("EXEC",)])[-1] is None
     assert client("EXISTS", *SPREAD) == len(SPREAD)
-    assert "CROSSSLOT" in str(client("SUNION", "k0", "k1")) and "SWAPDB" in str(client("SWAPDB", 0, 1))
-    assert "EXECABORT" in str(pipeline(client, [("MULTI",), ("KEYS", "*"), ("EXEC",)])[-1])
+    assert "SWAPDB" in str(client("SWAPDB", 0, 1))
 
 
 def check_transfers(client, listener):
@@ -86,7 +85,7 @@ def check_scripts_and_blocking(client, other):
         assert other("EVALSHA", sha, 1, key) == 1 and other("FCALL", "f", 1, key) == key.encode()
     crossing = "redis.call('SET', KEYS[1], 1) return redis.pcall('SET', ARGV[1], 1)"
     assert client("EVAL", crossing, 1, "{a}1", "{a}2") == b"OK"
-    assert "CROSSSLOT" in str(client("EVAL", crossing, 1, "{a}3", "{b}")) and client("EXISTS", "{a}3") == 0
+    assert client("EVAL", crossing, 1, "{a}3", "{b}") == b"OK" and client("EXISTS", "{a}3", "{b}") == 2
     for key in (f"queue:{i}" for i in range(6)):
         other.send("BLPOP", key, 0)
         other.file.flush()

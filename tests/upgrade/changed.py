@@ -178,6 +178,8 @@ CHANGED_SINCE_0_3_0: list[Change] = [
     Change("access_test.py", "if listed != documented:", "if not listed >= documented:", "there are new commands"),
 ]
 
+ACROSS_SLOTS = "a sharded database now runs commands and scripts across slots"
+
 CHANGED_SINCE_0_4_0: list[Change] = [
     Change(
         "redis/sharded_keyspace_test.py",
@@ -200,6 +202,24 @@ CHANGED_SINCE_0_4_0: list[Change] = [
            'refused(node.run("import", directory, "--replace", "--progress=none"), 5, "SMOVE", "import dump.rdb")',
            'assert node.run("import", directory, "--replace").status == 0',
            "an append-only file may now have commands across the slots of a sharded database"),
+    Change("operations/migration_test.py", """read_text()) == ["SUNIONSTORE"]""", "read_text()) == []", ACROSS_SLOTS),
+    Change("redis/sharding_test.py", """"CROSSSLOT" in str(client("SUNION",""", """"WRONGTYPE" in str(client("SUNION",""",
+           ACROSS_SLOTS),
+    Change("redis/sharding_test.py", """"EXECABORT" in str(pipeline""", """"k0" in str(pipeline""", ACROSS_SLOTS),
+    Change("redis/sharding_test.py",
+           """"CROSSSLOT" in str(client("EVAL", crossing, 1, "{a}3", "{b}")) and client("EXISTS", "{a}3") == 0""",
+           """client("EVAL", crossing, 1, "{a}3", "{b}") == b"OK" and client("EXISTS", "{a}3") == 1""", ACROSS_SLOTS),
+    Change("operations/shards_test.py",
+           """        assert result["rejections"][0]["command"] == "sunion" and not result["missing_nodes"], result
+        assert {(row["example"], row["in_multi"], row["count"]) for row in result["rejections"]} == {
+            ("SUNION x y", False, 2), ("EVAL return 1 x y", False, 1), ("SORT x", False, 1), ("RENAME c d", True, 1),
+            (f"EVAL {GET_ARGUMENT} b calls GET c", True, 1), ("BLPOP queue:a queue:b", False, 1)}, result
+""", """        assert not result["rejections"] and not result["missing_nodes"], result
+""", ACROSS_SLOTS),
+    Change("operations/shards_test.py", "outcome.status == 9 and", "outcome.status == 0 and", ACROSS_SLOTS),
+    Change("operations/shards_test.py", "would reject 1 of 1", "Up to 1 of 1", ACROSS_SLOTS),
+    Change("../bindings/python/tests/database_test.py", '"SUNION a b").startswith(b"-CROSSSLOT")',
+           '"SWAPDB 0 1").startswith(b"-ERR SWAPDB")', ACROSS_SLOTS),
     *allow_binary_keys("operations/files_test.py"),
     Change("http/access_test.py", "if listed != documented:", "if not listed >= documented:", "there are new commands"),
     Change("operations/redis_command_test.py",

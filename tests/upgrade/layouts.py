@@ -17,6 +17,7 @@ GROWN: dict[str, str] = {
     "cake_entry": "the callback apply gets a pointer to one",
     "cake_group_state": "callbacks and reports get a pointer to one",
     "cake_member": "cake_node_members; watchers get a pointer to one",
+    "cake_redis_shard_check": "callbacks get a pointer to one",
     "cake_redis_usage": "the library owns the only one, and a callback gets a pointer to it",
     "cake_result": "cake_store_last_failure; callbacks get a pointer to one",
 }

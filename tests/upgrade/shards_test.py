@@ -143,6 +143,27 @@ def test_rolling_upgrade_while_a_node_joins(cluster):
     check_cluster(cluster.nodes, writers)
 
 
+def test_commands_across_slots_wait_for_the_last_upgrade(cluster):
+    nodes = first, second = [start_node(cluster, program) for program in (DATACAKE, RELEASED)]
+    wait_for_all(nodes)
+    cluster.wait_whole()
+    client, unsharded = Client(first), Client(first)
+    assert client("SADD", "a", 1) == client("SADD", "b", 1) == 1 and unsharded("SELECT", 1) == b"OK"
+
+    def predict_rejections():
+        assert first.ask("POST", "/cluster/shards/check?db=1").status == 200 and unsharded("SUNION", "a", "b") == []
+        return [row["command"] for row in first.ask("GET", "/cluster/shards/check").json()["rejections"]]
+    for node in nodes:
+        wait_for("the rejection", lambda node=node: "CROSSSLOT" in str(Client(node)("SUNION", "a", "b")))
+    assert predict_rejections() == ["sunion"]
+    second.stop()
+    second.program = DATACAKE
+    second.start()
+    for node in nodes:
+        wait_for("the union", lambda node=node: Client(node)("SUNION", "a", "b") == [b"1"])
+    assert predict_rejections() == []
+
+
 def restart_all(nodes, program):
     for node in nodes:
         node.kill()

@@ -257,24 +257,38 @@ static void print_pause(const json_t *result)
 
 /* ---- --check ----------------------------------------------------------------------------------------------------- */
 
+/* Prints costs or rejections, and returns the number of their calls. */
+static long long print_rows(const json_t *rows)
+{
+    const json_t *row;
+    size_t i;
+    long long calls = 0;
+    json_array_foreach(rows, i, row)
+    {
+        calls += number_of(row, "count");
+        printf("%8lld  %s%s\n%10s%s\n%10sexample: %s\n", number_of(row, "count"), text_of(row, "command"),
+               is_so(row, "in_multi") ? " in MULTI" : "", "", text_of(row, "reason"), "", text_of(row, "example"));
+        if (json_is_string(json_object_get(row, "hash_tag")))
+            printf("%10sto avoid this, give the keys the hash tag %s\n", "", text_of(row, "hash_tag"));
+        putchar('\n');
+    }
+    return calls;
+}
+
+/* A node of version 0.4.0 reports no costs. */
 static void print_check(const json_t *result)
 {
-    const json_t *rejection;
-    size_t i;
-    long long rejected = 0;
-    json_array_foreach(json_object_get(result, "rejections"), i, rejection)
-    {
-        rejected += number_of(rejection, "count");
-        printf("%8lld  %s%s\n%10s%s\n%10sexample: %s\n\n", number_of(rejection, "count"), text_of(rejection, "command"),
-               is_so(rejection, "in_multi") ? " in MULTI" : "", "", text_of(rejection, "reason"), "",
-               text_of(rejection, "example"));
-    }
-    if (number_of(result, "commands") == 0)
-        printf("No client has used database %lld. Repeat the check while the application runs.\n",
-               number_of(result, "db"));
-    else
-        printf("Sharding would reject %lld of %lld commands on database %lld.\n", rejected,
-               number_of(result, "commands"), number_of(result, "db"));
+    const long long examined = number_of(result, "commands"), db = number_of(result, "db");
+    const json_t *costs = json_object_get(result, "costs");
+    (void)print_rows(costs);
+    const long long rejected = print_rows(json_object_get(result, "rejections"));
+    if (examined == 0)
+        printf("No client has used database %lld. Repeat the check while the application runs.\n", db);
+    if (examined > 0 && costs != NULL)
+        printf("Up to %lld of %lld commands on database %lld would need a transaction across shards.\n",
+               number_of(result, "cross_shard_commands"), examined, db);
+    if (examined > 0 && (rejected > 0 || costs == NULL))
+        printf("Sharding would reject %lld of %lld commands on database %lld.\n", rejected, examined, db);
     fflush(stdout);
 }
 
@@ -361,7 +375,8 @@ static int run_shards(const args_t *args)
 
 static const flag_t shards_flags[] = {
     {"check", "DATABASE",
-     "Observes the commands on this consistent database on all nodes, and lists those that sharding would reject."},
+     "Observes the commands on this consistent database on all nodes, and lists those that would need a "
+     "transaction across shards."},
     {"seconds", "N", "The duration of --check. Default: 60."},
     {"pause", NULL,
      "Stops the moves that balance sharded databases, sharded keyspaces and groups. Moves that have started still "
@@ -375,14 +390,15 @@ static const flag_t shards_flags[] = {
 const command_t shards_command = {
     .name = "shards",
     .operands = "",
-    .summary = "show the shards, or check whether a database can be sharded",
+    .summary = "show the shards, or check what sharding a database would cost",
     .details =
         "Without flags, lists the shards of the sharded keyspaces and databases with their sizes and moves. Shard\n"
         "0 of the databases is the home group, which also has the unsharded databases.\n\n"
         "Before you shard database 0, run this command while the application is busy:\n\n"
         "  datacake shards --check 0\n\n"
-        "The check exits with 9 if sharding would reject a command, if no command has arrived, or if a node\n"
-        "was not observed.",
+        "The check suggests hash tags that would keep the keys of a command on one shard. It exits with 9 if\n"
+        "sharding would reject a command, such as SWAPDB, if no command has arrived, or if a node was not\n"
+        "observed.",
     .flags = shards_flags,
     .run = run_shards,
 };

@@ -33,7 +33,7 @@ from ._registers import Lock, Register
 from ._server import Call, current_call
 from ._service import Service
 from ._settings import Setting
-from ._sharding import DatabaseShard, DatabaseShards, Rejection, ShardCheck
+from ._sharding import DatabaseShard, DatabaseShards, Rejection, ShardCheck, ShardCost
 from ._shards import Shard, ShardedKeyspace, ShardHost, Shards
 from ._store import Counter, Keyspace, Map, RedisList, Set, SortedSet
 from ._values import BYTES, TEXT, TLS, Change, Changed, Codec, Delete, Entry, Level, Member, MemberEvent, Put, Reset
@@ -124,6 +124,7 @@ __all__ = [
     "Setting",
     "Shard",
     "ShardCheck",
+    "ShardCost",
     "ShardHost",
     "ShardedKeyspace",
     "Shards",

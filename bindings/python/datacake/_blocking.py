@@ -251,7 +251,7 @@ class Node:
         return block(self._aio.database_shards())
 
     def start_shard_check(self, database: int, duration: Duration) -> None:
-        """Count the commands of this node's Redis clients that the database would reject if it were sharded.
+        """Count the commands of this node's Redis clients that would need a transaction across shards.
 
         The commands still run normally. The check replaces the previous one, and :meth:`shard_check` has its results.
 

@@ -66,6 +66,24 @@ class Rejection:
 
 
 @dataclasses.dataclass(frozen=True)
+class ShardCost:
+    """The calls of one command that can need a transaction across shards for one reason.
+
+    :param command: The name of the command in lowercase. A whole transaction counts as one call of ``multi``.
+    :param reason: Why the calls can involve several shards.
+    :param example: The first call, with its keys but without its values.
+    :param hash_tag: A hash tag for the keys of the example, with its braces, or ``None``.
+    :param count: The number of calls.
+    """
+
+    command: str
+    reason: str
+    example: str
+    hash_tag: str | None
+    count: int
+
+
+@dataclasses.dataclass(frozen=True)
 class ShardCheck:
     """The results of a shard check so far, which :meth:`Node.shard_check` returns.
 
@@ -73,12 +91,16 @@ class ShardCheck:
     :param running: ``False`` once the duration has passed.
     :param commands: The number of commands that the check has examined.
     :param rejections: The commands that a sharded database would reject.
+    :param cross_shard_commands: The number of commands that belong to the calls in ``costs``.
+    :param costs: The calls that can need a transaction across shards.
     """
 
     database: int
     running: bool
     commands: int
     rejections: list[Rejection]
+    cross_shard_commands: int = 0
+    costs: list[ShardCost] = dataclasses.field(default_factory=list)
 
 
 @contextlib.contextmanager
@@ -107,10 +129,15 @@ def read_database_shards(runtime: Runtime) -> DatabaseShards:
                               layout.unserved_buckets)
 
 
+def _read_cost(c: Any) -> ShardCost:
+    return ShardCost(_c.text(c.command), _c.text(c.reason), _c.text(c.example), _c.text(c.hash_tag) or None, c.count)
+
+
 def read_shard_check(runtime: Runtime) -> ShardCheck:
     with _report(runtime, "redis_read_shard_check", lib.on_shard_check, "no shard check has been started") as report:
         check = report.check
         rows = [check.rejections[i] for i in range(check.rejection_count)]
         return ShardCheck(check.db, check.is_running, check.commands,
                           [Rejection(_c.text(c.command), c.is_in_multi, _c.text(c.reason), _c.text(c.example), c.count)
-                           for c in rows])
+                           for c in rows],
+                          check.cross_shard_commands, [_read_cost(check.costs[i]) for i in range(check.cost_count)])

@@ -61,6 +61,14 @@ void on_shard_check(const cake_redis_shard_check_t *check, void *report)
         rejections[i].example = copy_report_text(report, rejections[i].example);
     }
     copy.rejections = rejections;
+    cake_redis_cost_t *costs = copy_into_report(report, copy.costs, copy.cost_count * sizeof *costs);
+    for (size_t i = 0; costs != NULL && i < copy.cost_count; i++) {
+        costs[i].command = copy_report_text(report, costs[i].command);
+        costs[i].reason = copy_report_text(report, costs[i].reason);
+        costs[i].example = copy_report_text(report, costs[i].example);
+        costs[i].hash_tag = copy_report_text(report, costs[i].hash_tag);
+    }
+    copy.costs = costs;
     ((report_t *)report)->check = copy_into_report(report, &copy, sizeof copy);
 }
 

@@ -98,26 +98,28 @@ class Databases(unittest.TestCase):
         self.assertRaises(datacake.InvalidError, Node, 9, sharded=[0])
         with Node(9, timeout=PATIENCE, redis=REDIS, sharded=[0]) as node:
             deadline = time.monotonic() + PATIENCE
-            while not ask_redis(node, "SUNION a b").startswith(b"-CROSSSLOT"):
+            while node.database_shards().databases != (0,):
                 self.assertLess(time.monotonic(), deadline)
             node.database(0).put("key", b"value")
             self.assertEqual(ask_redis(node, "STRLEN key"), b":5")
             while sum(shard.keys for shard in node.database_shards().shards.values()) != 1:
                 self.assertLess(time.monotonic(), deadline)
-            self.assertEqual(node.database_shards().databases, (0,))
             self.assertEqual(node.database_shards().shards[0].leader, 9)
 
-    def test_a_shard_check_counts_the_commands_that_sharding_would_reject(self) -> None:
+    def test_a_shard_check_counts_the_commands_across_shards(self) -> None:
         self.assertEqual(nodes[0].database_shards(), datacake.DatabaseShards((), {}, 0, 0))
         self.assertRaises(datacake.NotFoundError, nodes[0].shard_check)
         self.assertRaises(datacake.InvalidError, nodes[0].start_shard_check, 0, 86401)
         nodes[0].start_shard_check(0, 3600)
-        for command in "GET a", "SUNION a b", "SUNION c d":
+        for command in "GET a", "SUNION set:a set:b", "SUNION c d", "SINTER a b", "SWAPDB 0 0":
             ask_redis(nodes[0], command)
         check = nodes[0].shard_check()
-        self.assertEqual((check.database, check.running, check.commands), (0, True, 3))
+        self.assertEqual((check.database, check.running, check.commands), (0, True, 5))
+        self.assertEqual(check.cross_shard_commands, 3)
+        self.assertEqual([(row.command, row.example, row.hash_tag, row.count) for row in check.costs],
+                         [("sunion", "SUNION set:a set:b", "{set}", 2), ("sinter", "SINTER a b", None, 1)])
         self.assertEqual([(row.command, row.count, row.reason.split()[0]) for row in check.rejections],
-                         [("sunion", 2, "CROSSSLOT")])
+                         [("swapdb", 1, "ERR")])
 
     def test_invalid_arguments(self) -> None:
         self.assertRaises(datacake.InvalidError, nodes[0].database, 16)

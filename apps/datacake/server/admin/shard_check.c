@@ -8,15 +8,22 @@
 
 static void describe_check(const cake_redis_shard_check_t *check, void *out)
 {
-    json_t *rejections = json_array();
+    json_t *rejections = json_array(), *costs = json_array();
     for (size_t i = 0; i < check->rejection_count; i++) {
         const cake_redis_rejection_t *rejection = &check->rejections[i];
         json_array_append_new(rejections, json_pack("{s:s,s:b,s:s,s:I,s:s}", "command", rejection->command, "in_multi",
                                                     rejection->is_in_multi, "reason", rejection->reason, "count",
                                                     (json_int_t)rejection->count, "example", rejection->example));
     }
-    *(json_t **)out = json_pack("{s:i,s:b,s:I,s:o}", "db", (int)check->db, "running", check->is_running, "commands",
-                                (json_int_t)check->commands, "rejections", rejections);
+    for (size_t i = 0; i < check->cost_count; i++) {
+        const cake_redis_cost_t *cost = &check->costs[i];
+        json_array_append_new(costs, json_pack("{s:s,s:s,s:I,s:s,s:s?}", "command", cost->command, "reason",
+                                               cost->reason, "count", (json_int_t)cost->count, "example", cost->example,
+                                               "hash_tag", cost->hash_tag[0] == '\0' ? NULL : cost->hash_tag));
+    }
+    *(json_t **)out = json_pack("{s:i,s:b,s:I,s:o,s:I,s:o}", "db", (int)check->db, "running", check->is_running,
+                                "commands", (json_int_t)check->commands, "rejections", rejections,
+                                "cross_shard_commands", (json_int_t)check->cross_shard_commands, "costs", costs);
 }
 
 /* A node that serves no Redis clients has nothing to observe, and returns {"db": null}. A node without a check returns
@@ -36,19 +43,19 @@ json_t *shard_check_serve(http_t *http, const json_t *body)
 
 /* ---- All nodes --------------------------------------------------------------------------------------------------- */
 
-static bool is_same_rejection(const json_t *left, const json_t *right)
+static bool is_same_row(const json_t *left, const json_t *right)
 {
     return strcmp(text_of(left, "command"), text_of(right, "command")) == 0 &&
            strcmp(text_of(left, "reason"), text_of(right, "reason")) == 0 &&
            is_so(left, "in_multi") == is_so(right, "in_multi");
 }
 
-/* Keeps the most frequent rejection first. Returns false if the process is out of memory. */
-static bool add_rejection(json_t *list, json_t *rejection)
+/* Keeps the most frequent cost or rejection first. Returns false if the process is out of memory. */
+static bool add_row(json_t *list, json_t *row)
 {
-    long long count = number_of(rejection, "count");
+    long long count = number_of(row, "count");
     for (size_t i = 0; i < json_array_size(list); i++) {
-        if (is_same_rejection(json_array_get(list, i), rejection)) {
+        if (is_same_row(json_array_get(list, i), row)) {
             count += number_of(json_array_get(list, i), "count");
             json_array_remove(list, i);
             break;
@@ -57,15 +64,22 @@ static bool add_rejection(json_t *list, json_t *rejection)
     size_t at = 0;
     while (at < json_array_size(list) && number_of(json_array_get(list, at), "count") >= count)
         at++;
-    return json_object_set_new(rejection, "count", json_integer(count)) == 0 &&
-           json_array_insert(list, at, rejection) == 0;
+    return json_object_set_new(row, "count", json_integer(count)) == 0 && json_array_insert(list, at, row) == 0;
+}
+
+static bool add_rows(json_t *list, const json_t *rows)
+{
+    bool is_complete = true;
+    for (size_t i = 0; i < json_array_size(rows); i++)
+        is_complete &= add_row(list, json_array_get(rows, i));
+    return is_complete;
 }
 
 static json_t *add_results(const survey_t *survey)
 {
     const json_t *db = survey_section(survey->local, "db");
-    json_t *rejections = json_array(), *observed = json_array(), *missing = json_array();
-    long long examined = 0;
+    json_t *rejections = json_array(), *costs = json_array(), *observed = json_array(), *missing = json_array();
+    long long examined = 0, across = 0;
     bool is_complete = true;
     SURVEY_FOR_EACH(node, survey)
     {
@@ -77,13 +91,14 @@ static json_t *add_results(const survey_t *survey)
         if (!has_observed)
             continue;
         examined += number_of(node->report, "commands");
-        const json_t *list = survey_section(node, "rejections");
-        for (size_t i = 0; i < json_array_size(list); i++)
-            is_complete &= add_rejection(rejections, json_array_get(list, i));
+        across += number_of(node->report, "cross_shard_commands");
+        is_complete &= add_rows(rejections, survey_section(node, "rejections"));
+        is_complete &= add_rows(costs, survey_section(node, "costs"));
     }
-    json_t *result = json_pack("{s:I,s:b,s:o,s:o,s:I,s:o}", "db", json_integer_value(db), "running",
+    json_t *result = json_pack("{s:I,s:b,s:o,s:o,s:I,s:o,s:I,s:o}", "db", json_integer_value(db), "running",
                                is_so(survey->local->report, "running"), "nodes", observed, "missing_nodes", missing,
-                               "commands", (json_int_t)examined, "rejections", rejections);
+                               "commands", (json_int_t)examined, "rejections", rejections, "cross_shard_commands",
+                               (json_int_t)across, "costs", costs);
     if (is_complete)
         return result;
     json_decref(result);

@@ -294,7 +294,7 @@ class Node:
         return await briefly(lambda: read_database_shards(self._runtime))
 
     async def start_shard_check(self, database: int, duration: Duration) -> None:
-        """Count the commands of this node's Redis clients that the database would reject if it were sharded.
+        """Count the commands of this node's Redis clients that would need a transaction across shards.
 
         The commands still run normally. The check replaces the previous one, and :meth:`shard_check` has its results.
 

@@ -7,7 +7,7 @@
  *   notices.c        waking clients, and their messages       messages.c      ordering messages across moves
  *   subscriptions.c  reporting the subscribers of this node   nested.c        the statistics of nested commands
  *   busy.h           BUSY errors and SCRIPT KILL              outage.c        the clients of a silent group
- *   saving.h         BGSAVE and LASTSAVE                      shard_check.h   what sharding would reject
+ *   saving.h         BGSAVE and LASTSAVE                      shard_check.h   what sharding would cost
  *   lookahead.h      which commands share an item
  *
  * The functions here run on the event loop thread, and do nothing until the mode is open. */

@@ -1,5 +1,5 @@
 /* shard_check.h observes the commands of this node's clients on an unsharded database for a while, and counts those
- * that a sharded database would reject. The functions run on the event loop thread. */
+ * that would need a transaction across shards or be rejected. The functions run on the event loop thread. */
 #ifndef CAKE_RESP_MODES_CONSISTENT_NODE_SHARD_CHECK_H
 #define CAKE_RESP_MODES_CONSISTENT_NODE_SHARD_CHECK_H
 
