@@ -34,7 +34,7 @@ typedef struct cake__host_run {
     uint64_t cutoff_ns;                   /* A script that has diverged ends at this time. */
     bool is_guessing;                     /* The current command only produces a guess, so it may use any key. */
     bool is_killed;                       /* A client has killed the script. */
-    struct cake__prediction *predictions; /* These are the unmatched calls, whose results are the best guesses. */
+    struct cake__prediction *predictions; /* The results of the transcript are the best guesses. */
     cake__map_t predictions_by_call;
 
     cake_slice_t script_key;          /* The current script declares this key first, unless the data is NULL. */
@@ -51,6 +51,12 @@ typedef struct cake__host_run {
     bool had_ranges;   /* This value of direct.has_ranges returns after the command. */
     bool had_copies;   /* The unit has had copies, so its effects include foreign keys. */
 } cake__host_run_t;
+
+/* Returns whether a call on this key may carry the effect. */
+static inline bool cake__fits_call(const cake__effect_t *effect, unsigned db, cake_slice_t key)
+{
+    return effect->type <= CAKE__EFFECT_REMOVE && effect->db == db && cake__slice_equal(effect->key, key);
+}
 
 /* host.c */
 void cake__host_init(cake__host_run_t *host, const cake_alloc_t *alloc);
