@@ -463,7 +463,7 @@ typedef struct cake_redis_rejection {
 /* This struct counts the calls of one command that need a transaction across shards for one reason, unless their keys
  * happen to be on one shard. */
 typedef struct cake_redis_cost {
-    /* This is the name of the command in lowercase. All commands between MULTI and EXEC count as one call of "multi". */
+    /* This is the name of the command in lowercase. A whole transaction counts as one call of "multi". */
     const char *command;
     /* This text explains why the calls can involve several shards. */
     const char *reason;

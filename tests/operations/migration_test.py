@@ -4,7 +4,6 @@ import gzip
 import http.server
 import os
 import pathlib
-import re
 import select
 import shutil
 import signal
