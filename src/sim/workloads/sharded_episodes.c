@@ -8,9 +8,9 @@
 #define RIVALS            3u
 #define RIVAL_REQUESTS    600u /* A script starves if other clients complete this many requests while it waits. */
 
-/* As in a job queue, a busy counter determines a further key of the script. */
-#define FOLLOWING_WRITE "local\tk='job'..redis.call('INCR',ARGV[1]);redis.call('SET',k,1);return\tredis.call('DEL',k)"
-#define FOLLOWING_READ  "return\tredis.call('EXISTS','job'..(redis.call('GET',ARGV[1])\tor\t0))"
+/* As in a job queue, a busy counter determines further keys of the script. So many keys are rarely on one shard. */
+#define FOLLOWING_WRITE "local\tn=redis.call('INCR',ARGV[1]);for\ti=1,8\tdo\tredis.call('DEL','job'..n..i)end"
+#define FOLLOWING_READ  "local\tn=redis.call('GET',ARGV[1])or\t0;for\ti=1,8\tdo\tredis.call('GET','job'..n..i)end"
 
 static uint32_t draw_below(const cake__consistent_run_t *run, uint64_t bound)
 {

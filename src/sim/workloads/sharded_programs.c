@@ -132,6 +132,8 @@ static const template_t templates[] = {
     {"clszh", WRITES, "MOVE $a $d"},
     {"clszh", WRITES, "COPY $a $b DB $d REPLACE"},
     {"clszh", WRITES | IS_LUA, "call('SELECT',$d) put(call('COPY',$a,$b,'DB',0)) call('SELECT',0)"},
+    {"clszh", WRITES | IS_LUA, "if call('EXISTS',$c)+call('EXISTS',$a)<2 then call('DEL',$b) end"},
+    {"clszhxy", WRITES | IS_LUA, "if call('EXISTS',$b)+call('EXISTS',$a)<2 then call('INCR',$k) end"},
     {"clszh", 0, "EXISTS $a $b $c"},
     {"clszh", IS_LUA, "for i=1,40 do call('EXISTS',$a) end"},
     {"clszh", IS_LUA, "if call('EXISTS',$a)==$r%2 then error('planned') end"},
