@@ -22,9 +22,10 @@ enum {
     WRITES = 1 << 0,
     IS_LUA = 1 << 1,  /* The template is a statement, in which `call` is redis.call and `put` extends the reply. */
     CATCHES = 1 << 2, /* The statement would also catch the errors that faults cause. */
-    COUNTS_LEASES = 1 << 3, /* The command must stand alone, because the checker has to interpret its reply. */
-    FILLS = 1 << 4,         /* The first program runs this command for each key. */
-    READS_ALL = 1 << 5,     /* The last program runs this command for each key. */
+    COUNTS_LEASES = 1 << 3,   /* The command must stand alone, because the checker has to interpret its reply. */
+    FILLS = 1 << 4,           /* The first program runs this command for each key. */
+    READS_ALL = 1 << 5,       /* The last program runs this command for each key. */
+    COMPARES_CLOCKS = 1 << 6, /* The reply shows whether two shards have used the same time. */
 };
 
 typedef struct template
@@ -51,7 +52,7 @@ static const template_t templates[] = {
     {"c", WRITES | IS_LUA, "local t=table.concat(call('TIME')) call('SET',$a,t) put(call('GETSET',$a,$n)==t)"},
     {"c", WRITES | IS_LUA, "local x=math.random(9999) call('SET',$a,x) put(call('INCRBY',$a,$n-x))"},
     {"c", IS_LUA, "put(#call('KEYS','$pc?'))"},
-    {"c", WRITES | IS_LUA,
+    {"c", WRITES | IS_LUA | COMPARES_CLOCKS,
      "call('SET',$a,$n,'EX',999999) call('SET',$b,$r,'EX',999999) put(call('PEXPIRETIME',$a)-call('PEXPIRETIME',$b)) "
      "call('PERSIST',$a) call('PERSIST',$b)"},
 
@@ -178,12 +179,18 @@ static void append(text_t *text, const char *format, ...)
     CAKE_ASSERT(text->len < sizeof text->bytes);
 }
 
-/* An eviction deletes a single lease, and shards ignore the time of a node whose clock is far off. */
+/* A shard ignores the time of a transaction if its own clock is far from that time. */
+static bool has_one_time(const cake__consistent_run_t *run)
+{
+    return (run->trial->plan.kinds & CAKE_SIM_CLOCK) == 0;
+}
+
+/* An eviction would delete a single lease. */
 void cake__draw_key_types(cake__episode_t *episode)
 {
     static const char types[] = "cclllsszzhxyt";
     const cake__consistent_run_t *run = episode->run;
-    const bool has_leases = run->policy == NULL && (run->trial->plan.kinds & CAKE_SIM_CLOCK) == 0;
+    const bool has_leases = run->policy == NULL && has_one_time(run);
     episode->types[0] = episode->types[1] = types[cake__consistent_below(run, strlen(types) - !has_leases)];
     if (cake__consistent_below(run, 3) == 0)
         episode->types[1] = types[cake__consistent_below(run, strlen(types) - 1)];
@@ -301,8 +308,9 @@ static void add_statement(draft_t *draft, const template_t *template)
 static void add_script(draft_t *draft)
 {
     const bool only_reads = draw_below(draft, 4) == 0;
-    const unsigned excluded =
-        COUNTS_LEASES | (only_reads ? WRITES : 0) | (cake__may_scripts_fail(draft->episode->run) ? CATCHES : 0);
+    const cake__consistent_run_t *run = draft->episode->run;
+    const unsigned excluded = COUNTS_LEASES | (only_reads ? WRITES : 0) | (cake__may_scripts_fail(run) ? CATCHES : 0) |
+                              (has_one_time(run) ? 0 : COMPARES_CLOCKS);
     draft->is_script = true;
     draft->script_writes = false;
     draft->most_hidden = draw_below(draft, KEY_STYLES);
