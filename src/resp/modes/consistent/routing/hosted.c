@@ -20,7 +20,7 @@
 #define LOCKING_READS    4u   /* After so many failed validations, a read locks its keys. */
 #define PATIENT_ROUNDS   8u   /* In this round, a script moves to the shard that gets most of its commands. */
 #define BUNDLE_ROUNDS    32u  /* A bundle gives up after this many rounds. */
-#define STALLED_ROUNDS   100u /* A unit fails after so many rounds in which no longer prefix of its calls has matched. */
+#define STALLED_ROUNDS   100u /* A unit fails after so many rounds in which no further call has matched. */
 #define RESERVED_MS      250u /* A reservation lasts this long, plus several times the latest round. */
 
 /* A timeout is due to the unit itself after so many rounds without an obstacle, or if its calls have this size. */
@@ -125,6 +125,7 @@ static bool avoids_guesses(cake__routing_t *route, const cake__route_part_t *fai
         return false;
     hosting->avoided = failed->shard;
     hosting->avoidances++;
+    hosting->guessing_round = 2 * hosting->rounds + PATIENT_ROUNDS;
     restart(route);
     return true;
 }
@@ -426,7 +427,8 @@ static void take_report(cake__routing_t *route)
     hosting->wasted_prepares += host->envelope.verb == CAKE__VERB_DECIDE;
     hosting->reserved_ms = reservation_ms(now_ns(route) - hosting->round_ns);
     hosting->round_ns = now_ns(route);
-    hosting->rounds++;
+    if (++hosting->rounds == hosting->guessing_round) /* Without guesses, each call costs a round. */
+        hosting->avoidances = 0;
     hosting->misplaced.bytes.len = 0;
     if (!cake__host_report_decode(cake__buf_slice(&hosting->bytes), &hosting->report)) {
         cake__coordinator_fail(route, host, CAKE_EPARSE);

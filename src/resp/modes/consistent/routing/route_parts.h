@@ -61,8 +61,9 @@ typedef struct cake__hosting {
     unsigned advanced_rounds;   /* This round has had the most certain calls since then, which had longest_len bytes. */
     uint64_t longest_len;
     unsigned wasted_prepares;
-    unsigned conflicts;  /* So many validations have failed. */
-    unsigned avoidances; /* After one, the shard `avoided` gets no guessed calls. After two, no shard does. */
+    unsigned conflicts;      /* So many validations have failed. */
+    unsigned avoidances;     /* After one, the shard `avoided` gets no guessed calls. After two, no shard does. */
+    unsigned guessing_round; /* In this round, the avoidances end. Each pause is longer, so the unit makes progress. */
     uint16_t avoided;
 } cake__hosting_t;
 
