@@ -3,6 +3,8 @@
 #include "node/features.h"
 #include "resp/modes/consistent/routes_test.h"
 #include "resp/modes/consistent/routing/route_parts.h"
+#include "store/frontend.h"
+#include "store/replicas/peers.h"
 
 typedef struct {
     site_t site;
@@ -291,6 +293,81 @@ static void a_known_script_that_begins_to_roam_still_runs(void **state)
     close_fixture(&fixture);
 }
 
+/* The shard of node 3 is the host here, and the script uses no key, so only its message can cause a call. */
+static void a_script_publishes_on_the_shard_of_its_key(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    move_nodes_apart(&fixture.site);
+    test_pipeline_t *pipeline = new_pipeline(&fixture.site);
+    queue_command(pipeline, "MULTI");
+    queue_command(pipeline, "SUNION %s %s", fixture.far.text, fixture.other.text);
+    queue_script(&fixture, pipeline, "return R('PUBLISH','news',1)");
+    queue_command(pipeline, "EXEC");
+    start_pipeline(pipeline);
+    finish(&fixture, pipeline, "*2*0:0;");
+    assert_int_equal(fixture.rounds, 1);
+    close_fixture(&fixture);
+}
+
+/* The second pop needs only the shard of its first key, and would otherwise be faster. */
+static void woken_clients_keep_their_order(void **state)
+{
+    fixture_t fixture;
+    test_pipeline_t *pops[2];
+    char reply[64];
+    open_fixture(&fixture);
+    assert_script(&fixture, "return R('RPUSH',far,0,1)", ":2;");
+    move_nodes_apart(&fixture.site);
+    const test_key_t keys[] = {fixture.own, fixture.far};
+    for (int i = 0; i < 2; i++) {
+        pops[i] = new_pipeline(&fixture.site);
+        pops[i]->item.attempt = CAKE__ATTEMPT_RESUMED;
+        queue_command(pops[i], "BLPOP %s %s 0", keys[i].text, keys[1 - i].text);
+        start_pipeline(pops[i]);
+        wait_ms(&fixture.site.test, 1);
+    }
+    for (int i = 0; i < 2; i++) {
+        (void)snprintf(reply, sizeof reply, "*2$%zu%s$1%d;", strlen(fixture.far.text), fixture.far.text, i);
+        finish(&fixture, pops[i], reply);
+    }
+    close_fixture(&fixture);
+}
+
+/* ---- Locks ------------------------------------------------------------------------------------------------------- */
+
+/* The write never commits. */
+static void lock_key(fixture_t *fixture, int id, test_key_t key, uint64_t ms)
+{
+    char command[64];
+    const cake__envelope_t envelope = {CAKE__VERB_PREPARE, .id = 7, .patience_ms = ms};
+    (void)snprintf(command, sizeof command, "SET %s locked\r\n", key.text);
+    assert_int_equal(call_shard(&fixture->site, shard_led_by(&fixture->site, id, 1), envelope, command).refusal,
+                     CAKE__ACCEPTED);
+}
+
+static void a_listing_in_a_script_waits_for_the_locks_of_its_host(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    lock_key(&fixture, 2, key_on(&fixture.site, 2, 9), 500);
+    assert_script(&fixture, "R('INCR',own) R('INCR',far) return R('DBSIZE')", ":2;");
+    close_fixture(&fixture);
+}
+
+static void a_lock_that_stays_is_not_blamed_on_the_script(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    lock_key(&fixture, 3, fixture.far, 11000);
+    test_pipeline_t *pipeline = new_pipeline(&fixture.site);
+    queue_command(pipeline, "PUBLISH news 1");
+    queue_script(&fixture, pipeline, "R('INCR',own) R('INCR',R('GET',other) or other) R('INCR',far)");
+    assert_replies(&fixture.site, pipeline, ":0;failed;");
+    wait_ms(&fixture.site.test, 2000);
+    close_fixture(&fixture);
+}
+
 /* ---- One time ---------------------------------------------------------------------------------------------------- */
 
 static void all_shards_use_the_same_time(void **state)
@@ -347,6 +424,10 @@ static void a_full_shard_rejects_the_whole_script(void **state)
         shard_led_by(&fixture.site, 3, id)->runner->defaults[CAKE__SETTING_MAX_MEMORY] = 100000;
     assert_script(&fixture, "R('INCR',own) return R('INCR',other)", "-OOM command not allowed when used memor;");
     assert_script(&fixture, "if R('EXISTS',far)==0 then R('INCR',other) end return R('EXISTS',own)", ":0;");
+    move_nodes_apart(&fixture.site);
+    assert_script(&fixture, "if R('EXISTS',far)==0 then R('INCR',other) end for i=1,90 do R('GET',own) R('GET',i) end",
+                  "$-1;");
+    assert_in_range(fixture.rounds, 2, 16); /* The owner gets guessed calls again after a pause. */
     assert_script(&fixture, "R('INCR',other) R('DEL',far) return R('INCR',own)", ":1;");
     close_fixture(&fixture);
 }
@@ -365,6 +446,19 @@ static void an_older_node_and_the_cluster_port_keep_the_error(void **state)
     close_fixture(&fixture);
 }
 
+static void a_node_that_is_down_with_an_unknown_version_causes_no_error(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    cake_store_t *store = consistent_of(&fixture.site, 1)->store;
+    cluster_cut_off(&fixture.site.test.voting.cluster, 3, true);
+    wait_ms(&fixture.site.test, 10000);
+    cake__peer_find(store, 3)->version = (cake__version_t){0};
+    assert_false(cake__store_understands(store, CAKE__FEATURE_PIPELINES));
+    assert_script(&fixture, "return R('INCR',far)", ":1;");
+    test_close(&fixture.site.test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -381,10 +475,15 @@ int main(void)
         cmocka_unit_test(scripts_with_opposite_orders_all_finish),
         cmocka_unit_test(a_pipeline_orders_undeclared_keys),
         cmocka_unit_test(a_known_script_that_begins_to_roam_still_runs),
+        cmocka_unit_test(a_script_publishes_on_the_shard_of_its_key),
+        cmocka_unit_test(woken_clients_keep_their_order),
+        cmocka_unit_test(a_listing_in_a_script_waits_for_the_locks_of_its_host),
+        cmocka_unit_test(a_lock_that_stays_is_not_blamed_on_the_script),
         cmocka_unit_test(all_shards_use_the_same_time),
         cmocka_unit_test(a_shard_refuses_a_time_before_an_expiry_and_ignores_a_wrong_clock),
         cmocka_unit_test(a_full_shard_rejects_the_whole_script),
         cmocka_unit_test(an_older_node_and_the_cluster_port_keep_the_error),
+        cmocka_unit_test(a_node_that_is_down_with_an_unknown_version_causes_no_error),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);
