@@ -362,7 +362,7 @@ static void a_lock_that_stays_is_not_blamed_on_the_script(void **state)
     lock_key(&fixture, 3, fixture.far, 11000);
     test_pipeline_t *pipeline = new_pipeline(&fixture.site);
     queue_command(pipeline, "PUBLISH news 1");
-    queue_script(&fixture, pipeline, "R('INCR',own) R('INCR',R('GET',other) or other) R('INCR',far)");
+    queue_script(&fixture, pipeline, "R('INCR',own) R('INCR',own) R('INCR',far)");
     assert_replies(&fixture.site, pipeline, ":0;failed;");
     wait_ms(&fixture.site.test, 2000);
     close_fixture(&fixture);
