@@ -8,6 +8,7 @@
 #include "sim/waivers.h"
 
 #include "resp/modes/consistent/leader/runner.h"
+#include "resp/protocol/reply_reader.h"
 #include "types/dataset/checksum.h"
 
 #include <stdio.h>
@@ -77,10 +78,11 @@ static cake_slice_t run_program(search_t *search, const cake__program_t *program
     search->hash =
         hash_keys(search->dataset->dbs[0]) + 2 * hash_keys(search->dataset->dbs[search->episode->run->log_dbs[1]]);
     cake__reader_t replies = cake__reader(result.replies.data, result.replies.len);
-    cake_slice_t reply = cake__get_string(&replies, SIZE_MAX);
+    const cake_slice_t reply = cake__get_string(&replies, SIZE_MAX);
+    cake__reader_t reader = cake__reader(reply.data, reply.len);
     if (!program->is_transaction)
-        (void)cake__next_answer(&reply);
-    return reply;
+        (void)cake__reply_take_number(&reader);
+    return cake__get_rest(&reader);
 }
 
 /* Returns the reference to the state after this many programs of the order. */
@@ -120,7 +122,7 @@ static void note_difference(search_t *search, size_t length, const cake__program
     snprintf(search->problem, sizeof search->problem,
              "starts an episode that has no serial order; after [%s ], request %u would get %.*s", order,
              (unsigned)program->number, (int)cake__min_u64(expected.len, 120), (const char *)expected.data);
-    for (char *at = search->problem; (at = strpbrk(at, "\r\n")) != NULL;)
+    for (char *at = search->problem; *(at += strcspn(at, "\r\n")) != '\0';)
         *at = ' ';
 }
 
