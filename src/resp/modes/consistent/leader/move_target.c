@@ -38,7 +38,7 @@ static bool owns_any(const cake__shard_state_t *shard_state, unsigned db, const 
 }
 
 /* With an eviction policy, the shard makes room after the move. */
-static bool has_room(const cake__runner_t *runner, uint64_t bytes)
+bool cake__shard_has_room(const cake__runner_t *runner, uint64_t bytes)
 {
     const uint64_t limit = runner->status.settings[CAKE__SETTING_MAX_MEMORY];
     const bool evicts = runner->status.settings[CAKE__SETTING_POLICY] != 0;
@@ -63,7 +63,7 @@ bool cake__serve_open(cake__runner_t *runner)
     if (shard_state->inflow.id != 0 || (shard_state->dirty_dbs >> envelope->db & 1) != 0 ||
         shard_state->shard_lock != NULL)
         return cake__decline(runner, CAKE__REFUSED_LOCKED);
-    if (!has_room(runner, envelope->least_bytes))
+    if (!cake__shard_has_room(runner, envelope->least_bytes))
         return cake__decline(runner, CAKE__REFUSED_FULL);
     state.foreign_dbs |= 1u << envelope->db;
     cake__runner_begin_maintenance(runner);
@@ -130,7 +130,7 @@ bool cake__serve_stage(cake__runner_t *runner)
     if (envelope->data.len > LOOP_PIECES * shard_state->piece_bytes && !runner->is_on_worker)
         return false;
     const cake__shard_refusal_t refusal = takes && envelope->fence != shard_state->stored.fence ? CAKE__REFUSED_FENCED
-                                          : has_room(runner, envelope->data.len)                ? CAKE__ACCEPTED
+                                          : cake__shard_has_room(runner, envelope->data.len)    ? CAKE__ACCEPTED
                                                                                                 : CAKE__REFUSED_FULL;
     cake__runner_begin_maintenance(runner);
     if (refusal != CAKE__ACCEPTED)
@@ -158,9 +158,15 @@ static uint32_t find_foreign_dbs(const cake__shard_state_t *shard_state)
     return shard_state->dirty_dbs | (shard_state->inflow.id == 0 ? 0 : 1u << shard_state->inflow.db);
 }
 
+static bool has_expired_staging(const cake__shard_state_t *shard_state, uint64_t now_ns)
+{
+    return cake__staged_find_expired(&shard_state->transfers, shard_state->dataset, now_ns).data != NULL;
+}
+
 bool cake__sweep_is_due(const cake__shard_state_t *shard_state, uint64_t now_ns)
 {
-    return shard_state->dirty_dbs != 0 || shard_state->stored.foreign_dbs != find_foreign_dbs(shard_state) ||
+    return has_expired_staging(shard_state, now_ns) || shard_state->dirty_dbs != 0 ||
+           shard_state->stored.foreign_dbs != find_foreign_dbs(shard_state) ||
            (shard_state->inflow.id != 0 && now_ns >= shard_state->inflow.expires_ns) ||
            (shard_state->outflow.move.id != 0 && now_ns >= shard_state->outflow.move.expires_ns);
 }
@@ -209,6 +215,7 @@ void cake__sweep(cake__runner_t *runner)
     if (now_ns >= shard_state->outflow.move.expires_ns)
         cake__outflow_end(shard_state);
     cake__runner_begin_maintenance(runner);
+    cake__staged_delete_expired(runner, now_ns);
     if (shard_state->dirty_dbs == 0) {
         cake__stored_state_t state = shard_state->stored;
         state.foreign_dbs = find_foreign_dbs(shard_state);

@@ -39,6 +39,14 @@ static void assert_no_conflict(const cake__shard_state_t *shard_state, bool lock
     }
 }
 
+/* Only a backup locks a shard without running a command. */
+static bool is_backup(const cake__envelope_t *envelope)
+{
+    cake__item_t item;
+    return (envelope->flags & CAKE__LOCKS_ALL) != 0 && cake__item_decode(envelope->item, &item) &&
+           item.type == CAKE__ITEM_TRANSACTION && item.count == 0;
+}
+
 void cake__participant_prepare(cake__runner_t *runner)
 {
     cake__invocation_t *invocation = &runner->shard_state.invocation;
@@ -66,6 +74,8 @@ void cake__participant_prepare(cake__runner_t *runner)
     cake__txn_fail(&runner->context.txn, effects.bytes.err);
     cake__shard_state_store_prepared(runner, &prepared, cake__buf_slice(&effects.bytes));
     cake__buf_free(&effects.bytes);
+    if (is_backup(envelope))
+        cake__staged_delete_expired(runner, UINT64_MAX);
     if (locks_all)
         runner->shard_state.closed_until_ns = 0;
 }

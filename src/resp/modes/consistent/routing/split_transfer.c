@@ -1,12 +1,18 @@
 /* split_transfer.c runs RENAME, RENAMENX, COPY and MOVE between two shards. The source prepares a transaction that
- * dumps and perhaps deletes the key, and the target decides by restoring the dump. */
+ * dumps and perhaps deletes the key, and the target decides by restoring the dump.
+ *
+ * The source refuses to dump a large value, which then travels in pieces first (leader/transfer.h). Another attempt
+ * follows, whose commands only delete the key and rename the staged copy. */
 #include <inttypes.h>
 #include <stdio.h>
 
 #include "resp/commands/args.h"
-#include "resp/modes/consistent/routing/route_parts.h"
+#include "resp/modes/consistent/routing/coordinator.h"
 #include "resp/protocol/reply_reader.h"
 #include "storage/storage.h"
+#include "store/frontend.h"
+
+#define UNTIMED_STREAMS 3u /* The pieces of so many attempts do not count against the timeout of the route. */
 
 typedef struct {
     cake__spread_t spread;
@@ -63,6 +69,10 @@ static void begin_part(cake__route_part_t *part, unsigned db, cake__event_alias_
         part->item.user = item->user;
     part->envelope.flags = CAKE__ERROR_VETOES;
     part->envelope.event_alias = alias;
+    if (part->route->stream.id != 0) {
+        part->envelope.flags |= CAKE__IS_STAGED;
+        part->envelope.checksum = part->route->stream.checksum;
+    }
 }
 
 static void divide_transfer(cake__routing_t *route)
@@ -80,17 +90,26 @@ static void divide_transfer(cake__routing_t *route)
     route->decider = target;
     begin_part(source, route->item.db, moves ? CAKE__AS_MOVE_FROM : CAKE__AS_RENAME_FROM);
     begin_part(target, transfer.db, moves ? CAKE__AS_MOVE_TO : copies ? CAKE__AS_COPY_TO : CAKE__AS_RENAME_TO);
+    if (route->stream.id != 0) {
+        add_command(source, (cake_slice_t[]){cake__slice_str(copies ? "dump" : "del"), transfer.source}, 2);
+        return;
+    }
     add_command(source, (cake_slice_t[]){cake__slice_str("dump"), transfer.source}, 2);
     add_command(source, (cake_slice_t[]){cake__slice_str("pexpiretime"), transfer.source}, 2);
     if (!copies)
         add_command(source, (cake_slice_t[]){cake__slice_str("del"), transfer.source}, 2);
 }
 
+static cake__route_part_t *source_of(const cake__routing_t *route)
+{
+    CAKE_ASSERT(route->count == 2);
+    return route->parts[route->parts[0] == route->decider];
+}
+
 /* Returns the dump, whose data is NULL if the key is missing. */
 static cake_slice_t read_source(const cake__routing_t *route, int64_t *expires_ms)
 {
-    CAKE_ASSERT(route->count == 2);
-    const cake__route_part_t *source = route->parts[route->parts[0] == route->decider];
+    const cake__route_part_t *source = source_of(route);
     CAKE_ASSERT(source->stage == CAKE__PART_ACCEPTED && source->may_hold_locks);
     const cake_slice_t reply = cake__part_reply(source);
     cake__reader_t reader = cake__reader(reply.data, reply.len);
@@ -104,9 +123,11 @@ static cake_slice_t read_source(const cake__routing_t *route, int64_t *expires_m
 static void add_restore(cake__routing_t *route)
 {
     transfer_t transfer;
-    int64_t expires_ms;
+    int64_t expires_ms = 0;
     char time[CAKE__NUMBER_TEXT];
-    const cake_slice_t dump = read_source(route, &expires_ms);
+    uint8_t id[sizeof route->stream.id];
+    cake__store_le(id, route->stream.id, sizeof id);
+    const cake_slice_t dump = route->stream.id != 0 ? cake__slice(id, sizeof id) : read_source(route, &expires_ms);
     if (dump.data == NULL || route->decider->item.count > 0)
         return;
     if (!parse_transfer(route, &transfer))
@@ -138,7 +159,9 @@ static void merge_transfer(cake__routing_t *route, const cake__route_part_t *vet
         (void)cake__reply_take_number(&reader);
         error = cake__reply_take(&reader);
     }
-    if (veto != NULL && !cake__slice_has_prefix(error, cake__slice_str("-BUSYKEY")))
+    if (route->stream.is_rejected)
+        copy_error(route, cake__buf_slice(&route->decider->bytes));
+    else if (veto != NULL && !cake__slice_has_prefix(error, cake__slice_str("-BUSYKEY")))
         copy_error(route, error);
     else if (veto == NULL && route->decider->item.count == 0 && transfer.spread < SPREAD_COPY)
         cake__reply_error(&to, "ERR no such key");
@@ -149,3 +172,120 @@ static void merge_transfer(cake__routing_t *route, const cake__route_part_t *vet
 }
 
 const cake__splitter_t cake__transfer_splitter = {divide_transfer, add_restore, merge_transfer};
+
+/* ---- Pieces ------------------------------------------------------------------------------------------------------ */
+
+void cake__transfer_end(cake__routing_t *route)
+{
+    cake__value_stream_t *stream = &route->stream;
+    const cake__envelope_t envelope = {CAKE__VERB_END_TRANSFER, .id = stream->id, .key_hash = stream->key_hash};
+    const bool has_committed = route->decider != NULL && route->decider->stage == CAKE__PART_ACCEPTED;
+    if (stream->id != 0 && !has_committed && !route->consistent->sharding.is_stopped) {
+        (void)cake__shard_call(cake__shards_find(route->consistent, stream->source), &envelope, NULL, NULL);
+        (void)cake__shard_call(cake__shards_find(route->consistent, stream->target), &envelope, NULL, NULL);
+    }
+    stream->id = 0;
+}
+
+/* No piece changes a key of a client, so an error never leaves the outcome in doubt. */
+static void note_piece_error(cake__route_part_t *part, int err)
+{
+    part->err = err == CAKE_ENOTFOUND ? 0 : err == CAKE_EUNCERTAIN ? CAKE_ENOTENOUGHNODES : err;
+    part->refusal = err == CAKE_ENOTFOUND ? CAKE__REFUSED_MOVED : CAKE__ACCEPTED;
+}
+
+/* The bytes of the part become the data of the verdict. */
+static void on_piece_verdict(int err, const cake__shard_verdict_t *verdict, void *arg)
+{
+    cake__route_part_t *part = arg;
+    note_piece_error(part, err);
+    if (err == 0) {
+        cake__buf_clear(&part->bytes);
+        cake__put_bytes(&part->bytes, verdict->data.data, verdict->data.len);
+        part->refusal = part->bytes.err == 0 ? verdict->refusal : CAKE__REFUSED_FAILED;
+        part->verdict.offset = verdict->offset;
+        part->verdict.is_last_piece = verdict->is_last_piece;
+    }
+    cake__route_resume(part->route);
+}
+
+static void send_piece(cake__route_part_t *part, const cake__envelope_t *envelope)
+{
+    const int err =
+        cake__shard_call(cake__shards_open(part->route->consistent, part->shard), envelope, on_piece_verdict, part);
+    part->route->pending += err == 0;
+    note_piece_error(part, err);
+}
+
+static void end_round(cake__routing_t *route);
+
+/* Each round stores the piece of the previous round, and meanwhile reads the next one. */
+static void begin_round(cake__routing_t *route)
+{
+    cake__value_stream_t *stream = &route->stream;
+    cake__route_part_t *source = source_of(route);
+    transfer_t transfer;
+    if (!parse_transfer(route, &transfer)) {
+        cake__coordinator_fail(route, NULL, CAKE_ENOMEM);
+        return;
+    }
+    route->step = end_round;
+    stream->round_ns = cake__now_ns(route->consistent->store->env);
+    stream->is_last_round = source->verdict.is_last_piece;
+    if (source->bytes.len > 0)
+        send_piece(route->decider,
+                   &(cake__envelope_t){CAKE__VERB_STORE_PIECE, transfer.replaces ? 0 : CAKE__ZERO_VETOES, transfer.db,
+                                       .id = stream->id, .offset = stream->offset,
+                                       .data = cake__buf_slice(&source->bytes), .item = transfer.target});
+    stream->offset = source->verdict.offset;
+    if (!stream->is_last_round)
+        send_piece(source, &(cake__envelope_t){CAKE__VERB_READ_PIECE, .db = route->item.db, .offset = stream->offset,
+                                               .checksum = stream->checksum, .item = transfer.source});
+}
+
+/* If the destination exists and may not be replaced, only the transaction can tell that the command has no effect. */
+static void end_round(cake__routing_t *route)
+{
+    cake__value_stream_t *stream = &route->stream;
+    const cake__route_part_t *source = source_of(route), *target = route->decider;
+    const cake__route_part_t *obstacle = source->err != 0 || source->refusal != CAKE__ACCEPTED ? source : target;
+    if (stream->count <= UNTIMED_STREAMS)
+        route->untimed_ns += cake__now_ns(route->consistent->store->env) - stream->round_ns;
+    if (obstacle->err != 0) {
+        cake__coordinator_fail(route, obstacle, obstacle->err);
+    } else if (obstacle->refusal == CAKE__REFUSED_VETOED) {
+        stream->is_rejected = true;
+        cake__coordinator_answer(route);
+    } else if (obstacle->refusal != CAKE__ACCEPTED && obstacle->refusal != CAKE__REFUSED_CHANGED) {
+        cake__transfer_end(route);
+        cake__coordinator_retry(route, obstacle);
+    } else if (stream->is_last_round || obstacle->refusal == CAKE__REFUSED_CHANGED) {
+        cake__coordinator_start(route);
+    } else {
+        begin_round(route);
+    }
+}
+
+void cake__transfer_stream(cake__routing_t *route)
+{
+    cake__route_part_t *source = source_of(route);
+    transfer_t transfer;
+    if (route->stream.id != 0) {
+        cake__coordinator_abort(route);
+        cake__transfer_end(route);
+        cake__coordinator_retry(route, source);
+        return;
+    }
+    CAKE_ASSERT(!source->may_hold_locks);
+    (void)parse_transfer(route, &transfer);
+    (void)cake__route_queue(route, 0);
+    route->stream = (cake__value_stream_t){.id = route->id,
+                                           .checksum = source->verdict.checksum,
+                                           .key_hash = cake__key_hash(route->item.db, transfer.source),
+                                           .source = source->shard,
+                                           .target = route->decider->shard,
+                                           .count = route->stream.count + 1};
+    cake__buf_clear(&source->bytes);
+    source->verdict = (cake__shard_verdict_t){CAKE__ACCEPTED};
+    begin_round(route);
+}
