@@ -1,5 +1,7 @@
 #include "types/dataset/steps.h"
 
+#include "types/dataset/staged.h"
+
 #define EFFECTS_AHEAD ((size_t)2 * CAKE__PREFETCHED_KEYS) /* A command usually has one change and a commit. */
 
 /* ---- Lifetime ---------------------------------------------------------------------------------------------------- */
@@ -83,7 +85,8 @@ static cake__object_t *copy_object(const cake__dataset_t *dataset, const cake__o
 static int expire_key(cake__dataset_t *dataset, const cake__effect_t *effect, cake__object_t *object)
 {
     if (cake__object_has_body(object)) {
-        if ((object = cake__steps_unshare(dataset, effect->db, object)) == NULL)
+        if (!cake__is_staged_string(effect->db, object) &&
+            (object = cake__steps_unshare(dataset, effect->db, object)) == NULL)
             return CAKE_ENOMEM;
         cake__steps_set_expiry(dataset, effect->db, object, effect->expires_ms);
         return dataset->is_broken ? CAKE_ENOMEM : 0;

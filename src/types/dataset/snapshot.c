@@ -1,13 +1,26 @@
 #include "types/dataset/snapshot.h"
 
+#include "types/dataset/staged.h"
+
 #define LENGTH_BYTES 4u
 #define BLOCK_BYTES  (256u << 10) /* A block takes no further effect once it has about this size. */
+
+/* The object may change or be freed, so only its address is used. */
+typedef struct {
+    uintptr_t address;
+    uint8_t name[CAKE__STAGED_NAME_BYTES];
+    cake_slice_t value;
+    uint64_t expires_ms;
+    uint64_t version;
+} staged_string_t;
 
 struct cake__dataset_view {
     cake__dataset_t *dataset;
     uint64_t version;
     cake__key_table_t objects[CAKE__DATASET_DBS];
     uint64_t db_versions[CAKE__DATASET_DBS];
+    staged_string_t *staged;
+    size_t staged_count, staged_capacity;
 };
 
 typedef struct {
@@ -18,6 +31,26 @@ typedef struct {
     int err;
 } saver_t;
 
+/* Returns false if there is no memory. */
+static bool note_staged_strings(cake__dataset_view_t *view)
+{
+    cake__order_walk_t walk = cake__staged_walk(view->dataset);
+    for (const cake__object_t *object; (object = cake__staged_next(view->dataset, &walk)) != NULL;) {
+        if (!cake__is_staged_string(CAKE__DATASET_META, object))
+            continue;
+        staged_string_t *staged =
+            cake__grow(view->dataset->alloc, view->staged, view->staged_count, &view->staged_capacity, sizeof *staged);
+        if (staged == NULL)
+            return false;
+        view->staged = staged;
+        staged += view->staged_count++;
+        *staged = (staged_string_t){(uintptr_t)object, .value = cake__object_string(object),
+                                    .expires_ms = cake__object_expiry(object), .version = object->version};
+        memcpy(staged->name, cake__object_key(object).data, sizeof staged->name);
+    }
+    return true;
+}
+
 cake__dataset_view_t *cake__dataset_freeze(cake__dataset_t *dataset)
 {
     cake__dataset_view_t *view = cake__calloc(dataset->alloc, 1, sizeof *view);
@@ -26,6 +59,10 @@ cake__dataset_view_t *cake__dataset_freeze(cake__dataset_t *dataset)
     CAKE_ASSERT(dataset->undo_count == 0 && !cake__garbage_has_snapshot(&dataset->garbage));
     view->dataset = dataset;
     view->version = dataset->version;
+    if (!note_staged_strings(view)) {
+        cake__dataset_release(view);
+        return NULL;
+    }
     for (size_t i = 0; i < CAKE__DATASET_DBS; i++) {
         view->db_versions[i] = dataset->dbs[i]->version;
         if (!cake__key_table_freeze(&dataset->dbs[i]->objects, dataset->alloc, &view->objects[i])) {
@@ -46,6 +83,7 @@ void cake__dataset_release(cake__dataset_view_t *view)
     cake__dataset_t *dataset = view->dataset;
     for (size_t i = 0; i < CAKE__DATASET_DBS; i++)
         cake__free(dataset->alloc, view->objects[i].directory);
+    cake__free(dataset->alloc, view->staged);
     cake__free(dataset->alloc, view);
     atomic_store(&dataset->garbage.hold.unsaved_parts, 0);
 }
@@ -98,12 +136,37 @@ static void save_object(saver_t *saver, unsigned db, const cake__object_t *objec
         save_effect(saver, &(cake__effect_t){CAKE__EFFECT_EXPIRE, db, key, .expires_ms = expires_ms});
 }
 
+/* A rename can move a staged string into any part, so its bytes are certain to exist only before the first part. */
+static void save_staged_strings(saver_t *saver, const cake__dataset_view_t *view)
+{
+    for (size_t i = 0; i < view->staged_count; i++) {
+        const staged_string_t *staged = &view->staged[i];
+        save_effect(saver, &(cake__effect_t){CAKE__EFFECT_SET,
+                                             CAKE__DATASET_META,
+                                             {staged->name, sizeof staged->name},
+                                             .value = staged->value,
+                                             .expires_ms = staged->expires_ms});
+        cake__effect_write(&saver->block, &(cake__effect_t){CAKE__EFFECT_COMMIT, .version = staged->version});
+    }
+}
+
+static bool is_saved(const cake__dataset_view_t *view, const cake__object_t *object)
+{
+    for (size_t i = 0; i < view->staged_count; i++) {
+        if (view->staged[i].address == (uintptr_t)object)
+            return true;
+    }
+    return false;
+}
+
 /* Saves the keys of all databases with a range of hashes. */
 static void save_part(saver_t *saver, const cake__dataset_view_t *view, uint64_t from, uint64_t to)
 {
     for (unsigned db = 0; db < CAKE__DATASET_DBS; db++) {
         cake__key_walk_t walk = cake__key_table_walk(&view->objects[db], from, to);
         for (const cake__object_t *object; saver->err == 0 && (object = cake__key_table_next(&walk)) != NULL;) {
+            if (db == CAKE__DATASET_META && is_saved(view, object))
+                continue;
             save_object(saver, db, object);
             save_version(saver, view->db_versions[db], object);
         }
@@ -115,6 +178,7 @@ int cake__dataset_save(const cake__dataset_view_t *view, int (*write)(void *arg,
 {
     saver_t saver = {view->version, write, arg, .block.bytes.alloc = view->dataset->alloc};
     const uint64_t width = CAKE__HASH_END / CAKE__SNAPSHOT_PARTS;
+    save_staged_strings(&saver, view);
     for (uint64_t from = 0; from < CAKE__HASH_END && saver.err == 0; from += width) {
         save_part(&saver, view, from, from + width);
         atomic_store(&view->dataset->garbage.hold.unsaved_parts, cake__part_of_hash((uint32_t)from));

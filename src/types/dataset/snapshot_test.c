@@ -5,7 +5,9 @@
 
 #include <cmocka.h>
 
+#include "types/dataset/checksum.h"
 #include "types/dataset/snapshot.h"
+#include "types/dataset/staged.h"
 
 #define TEXT(literal)                                                                                                  \
     {                                                                                                                  \
@@ -113,12 +115,47 @@ static void a_version_that_no_key_can_store_is_refused(void **state)
     cake__dataset_free(dataset);
 }
 
+/* The name announces 65,536 bytes. */
+static void a_staged_string_is_never_copied(void **state)
+{
+    static const uint8_t piece[4096] = {1, 2, 3};
+    const cake_slice_t name = TEXT(CAKE__STAGED_RECORDS "\1\0\0\0\0\0\1\0");
+    cake__effect_t extend = {CAKE__EFFECT_EXTEND, CAKE__DATASET_META, name, .value = {piece, sizeof piece}};
+    cake__dataset_t *dataset = new_dataset(), *loaded = cake__dataset_new(&cake__libc_alloc);
+    cake__buf_t saved = {.alloc = &cake__libc_alloc};
+    for (; extend.head < 2 * sizeof piece; extend.head += sizeof piece)
+        change(dataset, extend);
+    cake__dataset_commit(dataset);
+    const uint64_t checksum = cake__dataset_checksum(dataset);
+    const void *bytes = cake__object_string(cake__dataset_find(dataset, CAKE__DATASET_META, name)).data;
+
+    cake__dataset_view_t *view = cake__dataset_freeze(dataset);
+    for (; extend.head < 65536; extend.head += sizeof piece)
+        change(dataset, extend);
+    change(dataset, (cake__effect_t){CAKE__EFFECT_EXPIRE, CAKE__DATASET_META, name, .expires_ms = 70});
+    change(dataset, (cake__effect_t){CAKE__EFFECT_RENAME, 1, TEXT("b"), name, .other_db = CAKE__DATASET_META});
+    cake__dataset_commit(dataset);
+    assert_ptr_equal(cake__object_string(cake__dataset_find(dataset, 1, cake__slice_str("b"))).data, bytes);
+    change(dataset, (cake__effect_t){CAKE__EFFECT_PATCH, 1, TEXT("b"), .value = TEXT("x"), .tail = 65535});
+    cake__dataset_commit(dataset);
+
+    assert_int_equal(cake__dataset_save(view, append_bytes, &saved), 0);
+    cake__dataset_release(view);
+    cake__reader_t reader = cake__reader(saved.data, saved.len);
+    assert_int_equal(cake__dataset_load(loaded, saved.len, take_bytes, &reader), 0);
+    assert_int_equal(cake__dataset_checksum(loaded), checksum);
+    cake__buf_free(&saved);
+    cake__dataset_free(loaded);
+    cake__dataset_free(dataset);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_rename_can_be_rolled_back_and_leaves_a_running_snapshot_alone),
         cmocka_unit_test(a_snapshot_keeps_the_version_of_each_key),
         cmocka_unit_test(a_version_that_no_key_can_store_is_refused),
+        cmocka_unit_test(a_staged_string_is_never_copied),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

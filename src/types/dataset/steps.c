@@ -1,6 +1,7 @@
 #include "types/dataset/steps.h"
 
 #include "base/map.h"
+#include "types/dataset/staged.h"
 
 #define UNDO_KEPT      1024u
 #define CHANGE_STEPS   4u  /* One change adds at most this many steps to the undo log. */
@@ -200,7 +201,8 @@ static uint64_t term_of(const cake__object_t *object)
 int cake__steps_hand_over(cake__dataset_t *dataset, unsigned source_db, cake__object_t *source, unsigned db,
                           cake_slice_t key)
 {
-    if ((source = cake__steps_unshare(dataset, source_db, source)) == NULL)
+    if (!cake__is_staged_string(source_db, source) &&
+        (source = cake__steps_unshare(dataset, source_db, source)) == NULL)
         return CAKE_ENOMEM;
     cake__object_t *heir = cake__object_wrap(dataset->alloc, source->kind, key, NULL, cake__object_expiry(source));
     if (heir == NULL || !cake__database_exchange(dataset, dataset->dbs[source_db], source, NULL)) {

@@ -1,6 +1,8 @@
 /* strings.c applies the effects SET, PATCH and EXTEND. A long string changes in place unless its end has to move. */
 #include "types/dataset/steps.h"
 
+#include "types/dataset/staged.h"
+
 cake__long_string_t *cake__long_string_new(const cake__dataset_t *dataset, size_t len)
 {
     cake__long_string_t *string = cake__malloc(dataset->alloc, sizeof *string + len);
@@ -53,12 +55,16 @@ static cake__object_t *build_string(const cake__dataset_t *dataset, const cake__
 /* ---- Changing in place ------------------------------------------------------------------------------------------- */
 
 /* The capacity grows by a quarter, so that appends take linear time. Returns NULL if there is no memory. */
-static cake__long_string_t *reserve_bytes(const cake__dataset_t *dataset, cake__object_t *object, size_t len)
+static cake__long_string_t *reserve_bytes(const cake__dataset_t *dataset, unsigned db, cake__object_t *object,
+                                          size_t len)
 {
     cake__long_string_t *string = (void *)cake__object_body(object);
     if (len <= string->capacity)
         return string;
-    const uint64_t capacity = cake__min_u64(cake__max_u64(len, (uint64_t)string->len * 5 / 4), UINT32_MAX);
+    const uint64_t wanted = cake__is_staged_string(db, object)
+                                ? cake__staged_id(cake__object_key(object)) >> CAKE__STAGED_LENGTH_SHIFT
+                                : (uint64_t)string->len * 5 / 4;
+    const uint64_t capacity = cake__min_u64(cake__max_u64(len, wanted), UINT32_MAX);
     if ((string = cake__realloc(dataset->alloc, string, sizeof *string + (size_t)capacity)) == NULL)
         return NULL;
     string->capacity = (uint32_t)capacity;
@@ -76,8 +82,11 @@ static void set_length(cake__database_t *database, const cake__object_t *object,
 static int patch_in_place(cake__dataset_t *dataset, const cake__effect_t *effect, cake__object_t *object, size_t len)
 {
     cake__long_string_t *string = NULL;
-    if ((object = cake__steps_unshare(dataset, effect->db, object)) == NULL ||
-        (string = reserve_bytes(dataset, object, len)) == NULL)
+    const cake__long_string_t *shared = (const void *)cake__object_body(object);
+    const bool keeps_bytes =
+        cake__is_staged_string(effect->db, object) && effect->head >= shared->len && len <= shared->capacity;
+    if ((!keeps_bytes && (object = cake__steps_unshare(dataset, effect->db, object)) == NULL) ||
+        (string = reserve_bytes(dataset, effect->db, object, len)) == NULL)
         return CAKE_ENOMEM;
     const size_t old_len = string->len, end = (size_t)effect->head + effect->value.len;
     cake__undo_t *step = cake__steps_next(dataset, CAKE__STEP_BYTES, effect->db, object);

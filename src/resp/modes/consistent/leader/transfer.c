@@ -1,5 +1,4 @@
 #include "resp/modes/consistent/leader/runner.h"
-#include "storage/storage.h"
 #include "types/dataset/checksum.h"
 
 #define HOLD_MS     2000u /* A hold ends this long after its latest piece. */
@@ -109,7 +108,8 @@ static size_t write_members(const cake__runner_t *runner, const cake__object_t *
     return from + count;
 }
 
-/* A piece consists of effects without a key. The shard need not own the key, because PREPARE checks that later. */
+/* A piece consists of effects without a key. The shard need not own the key, because PREPARE checks that later. The
+ * upper half of an offset in a string is the length of that string, which becomes part of the ID. */
 bool cake__serve_read_piece(cake__runner_t *runner)
 {
     cake__invocation_t *invocation = &runner->shard_state.invocation;
@@ -119,16 +119,16 @@ bool cake__serve_read_piece(cake__runner_t *runner)
         return true;
     const bool is_string = object->kind == CAKE__KEY_STRING;
     const size_t total = is_string ? cake__object_string(object).len : cake__object_members(object).count;
-    if (envelope->offset > 0 && envelope->offset >= total)
+    const size_t from = (size_t)(is_string ? envelope->offset & UINT32_MAX : envelope->offset);
+    if (from > 0 && from >= total)
         return cake__decline(runner, CAKE__REFUSED_FULL);
-    const size_t from = (size_t)envelope->offset;
     cake__effect_writer_t piece = {.bytes = invocation->data};
     const size_t end = is_string ? write_bytes(runner, cake__object_string(object), from, &piece)
                                  : write_members(runner, object, from, &piece);
     if (end == total && cake__object_expiry(object) != 0)
         cake__effect_write(&piece, &(cake__effect_t){CAKE__EFFECT_EXPIRE, .expires_ms = cake__object_expiry(object)});
     invocation->data = piece.bytes;
-    invocation->verdict.offset = end;
+    invocation->verdict.offset = end | (is_string ? (uint64_t)total << CAKE__STAGED_LENGTH_SHIFT : 0);
     invocation->verdict.is_last_piece = end == total;
     runner->work += (is_string ? 0 : end - from) + piece.bytes.len / CAKE__CLONED_BYTES_PER_STEP;
     (void)hold_key(runner, envelope->db, envelope->item);
@@ -258,14 +258,10 @@ static void adopt_staged(cake__resp_call_t *call)
 cake_slice_t cake__staged_find_expired(const cake__transfers_t *transfers, const cake__dataset_t *dataset,
                                        uint64_t now_ns)
 {
-    const cake_slice_t prefix = cake__slice_str(CAKE__STAGED_RECORDS);
-    const cake__order_t *names = &dataset->dbs[CAKE__DATASET_META]->by_name;
-    cake__order_walk_t walk = cake__order_from(names, cake__name_rank(names, prefix), false);
-    for (const cake__scored_t *entry;
-         (entry = cake__order_next(&walk)) != NULL && cake__slice_has_prefix(entry->name, prefix);) {
-        cake__reader_t id = cake__reader((const uint8_t *)entry->name.data + prefix.len, entry->name.len - prefix.len);
-        if (find_lease(transfers->staged, cake__get_u64(&id), now_ns) == CAKE__TRANSFERS_MAX)
-            return cake__object_key(cake__dataset_find(dataset, CAKE__DATASET_META, entry->name));
+    cake__order_walk_t walk = cake__staged_walk(dataset);
+    for (const cake__object_t *object; (object = cake__staged_next(dataset, &walk)) != NULL;) {
+        if (find_lease(transfers->staged, cake__staged_id(cake__object_key(object)), now_ns) == CAKE__TRANSFERS_MAX)
+            return cake__object_key(object);
     }
     return cake__slice(NULL, 0);
 }

@@ -14,10 +14,9 @@
 #define CAKE_RESP_MODES_CONSISTENT_LEADER_TRANSFER_H
 
 #include "resp/commands/call.h"
-#include "types/dataset/dataset.h"
+#include "types/dataset/staged.h"
 
-#define CAKE__STAGED_RECORDS "shard/staged/" /* The name of a staged key ends with the ID of its transfer. */
-#define CAKE__TRANSFERS_MAX  16u             /* A shard holds so many keys, and stages so many. Others wait. */
+#define CAKE__TRANSFERS_MAX 16u /* A shard holds so many keys, and stages so many. Others wait. */
 
 struct cake__runner;
 

@@ -11,6 +11,7 @@
 #include "resp/protocol/reply_reader.h"
 #include "storage/storage.h"
 #include "store/frontend.h"
+#include "types/dataset/staged.h"
 
 #define UNTIMED_STREAMS 3u /* The pieces of so many attempts do not count against the timeout of the route. */
 
@@ -232,6 +233,8 @@ static void begin_round(cake__routing_t *route)
     route->step = end_round;
     stream->round_ns = cake__now_ns(route->consistent->store->env);
     stream->is_last_round = source->verdict.is_last_piece;
+    if (stream->offset == 0)
+        stream->id |= source->verdict.offset >> CAKE__STAGED_LENGTH_SHIFT << CAKE__STAGED_LENGTH_SHIFT;
     if (source->bytes.len > 0)
         send_piece(route->decider,
                    &(cake__envelope_t){CAKE__VERB_STORE_PIECE, transfer.replaces ? 0 : CAKE__ZERO_VETOES, transfer.db,
@@ -279,7 +282,7 @@ void cake__transfer_stream(cake__routing_t *route)
     CAKE_ASSERT(!source->may_hold_locks);
     (void)parse_transfer(route, &transfer);
     (void)cake__route_queue(route, 0);
-    route->stream = (cake__value_stream_t){.id = route->id,
+    route->stream = (cake__value_stream_t){.id = route->id & UINT32_MAX,
                                            .checksum = source->verdict.checksum,
                                            .key_hash = cake__key_hash(route->item.db, transfer.source),
                                            .source = source->shard,
