@@ -128,6 +128,8 @@ static const char *find_problem(const cake__consistent_run_t *run, const cake__s
         return "holds a lock";
     if (cake__records_count(shard_state->dataset, CAKE__COMMIT_RECORDS) > 0)
         return "has a commit record";
+    if (cake__records_count(shard_state->dataset, CAKE__STAGED_RECORDS) > 0)
+        return "has a staged key";
     if (shard_state->inflow.id != 0 || shard_state->outflow.move.id != 0 || shard_state->order.id != 0)
         return "takes part in a move";
     if (shard_state->number == CAKE__HOME && shard_state->sharded_dbs != dbs)

@@ -256,7 +256,7 @@ static void a_copy_into_a_full_shard_fails_with_oom(void **state)
     test_close(&site.test);
 }
 
-static void a_key_that_is_too_large_stays_in_its_shard(void **state)
+static void a_key_that_is_too_large_stays_in_its_shard_during_an_upgrade(void **state)
 {
     site_t site;
     char command[64];
@@ -268,6 +268,7 @@ static void a_key_that_is_too_large_stays_in_its_shard(void **state)
     CAKE__SHARDS_FOR_EACH(shard, &server_on(&site, leader_of(sharding, 'a'))->consistent.sharding)
     shard->runner->max_string_bytes = CAKE_REDIS_STRING_MAX;
     assert_routed(&site, "SETRANGE a 134217728 x", ":134217729\r\n");
+    server_on(&site, 1)->store->node->version.features &= ~(UINT64_C(1) << CAKE__FEATURE_CROSS_SHARD);
     (void)snprintf(command, sizeof command, "RENAME a %c", *target);
     const pipeline_t renamed = route_command(&site, command);
     assert_non_null(strstr(renamed.reply, "bytes, but the limit between shards is 134217728;"));
@@ -464,7 +465,7 @@ int main(void)
         cmocka_unit_test(a_script_that_does_not_compile_is_not_cached),
         cmocka_unit_test(a_shard_that_has_missed_a_script_receives_the_whole_catalog),
         cmocka_unit_test(a_copy_into_a_full_shard_fails_with_oom),
-        cmocka_unit_test(a_key_that_is_too_large_stays_in_its_shard),
+        cmocka_unit_test(a_key_that_is_too_large_stays_in_its_shard_during_an_upgrade),
         cmocka_unit_test(transactions_on_a_hot_key_take_turns),
         cmocka_unit_test(a_new_shard_has_all_its_voters_from_the_start),
         cmocka_unit_test(a_new_shard_waits_for_its_third_voter),

@@ -53,6 +53,14 @@ typedef enum cake__shard_verb {
     /* These verbs serve a recovery (shard_admin.c). A leader without CAKE__FEATURE_OWNERS returns an empty result. */
     CAKE__VERB_SETTLE,            /* unsettled_ms, data (the plan as a string, then the maps) -> is_stored */
     CAKE__VERB_LIST_TRANSACTIONS, /* -> data (for each prepared one: u16 decider, u8 database, a key as a string) */
+
+    /* These verbs need CAKE__FEATURE_CROSS_SHARD (leader/transfer.h). Their `item` is the name of a key in `db`. They
+     * are refused as full if the transfer has to start again. */
+    CAKE__VERB_READ_PIECE, /* checksum, offset -> data, offset (of the next piece), is_last_piece */
+    /* id, offset, data. With CAKE__ZERO_VETOES, an existing key refuses the first piece as changed. After a veto, the
+     * data of the verdict is an error reply. */
+    CAKE__VERB_STORE_PIECE,
+    CAKE__VERB_END_TRANSFER, /* id, key_hash */
     CAKE__VERBS
 } cake__shard_verb_t;
 
@@ -72,10 +80,11 @@ typedef enum cake__envelope_flag {
     CAKE__BUNDLE = 1 << 6,      /* The transaction is refused as full if it needs a worker or a command is rejected. */
     CAKE__PULLS_AHEAD = 1 << 7, /* PULL continues after the previous piece, which the target has not staged yet. */
 
-    /* A leader without CAKE__FEATURE_CROSS_SHARD ignores the next three flags, and rejects the last one. */
+    /* A leader without CAKE__FEATURE_CROSS_SHARD ignores the next four flags, and rejects the last one. */
     CAKE__KNOWS_HOSTS = 1 << 8, /* The sender understands notes, and can run a unit that uses several shards. */
     CAKE__HOSTS = 1 << 9,       /* The shard is the host of the unit, and `data` has a transcript (transcript.h). */
     CAKE__RESERVES = 1 << 10,   /* The route reserves the keys of the unit for patience_ms. */
+    CAKE__IS_STAGED = 1 << 15,  /* The target has received the value with `checksum` in pieces. */
     CAKE__IS_TIMED = 1 << 16,   /* The encoding includes begun_ms and clock_ms. */
 } cake__envelope_flag_t;
 
@@ -105,7 +114,10 @@ typedef struct cake__envelope {
         uint64_t fence;
         uint64_t known_version; /* The shard had reported this version before the read began, unless it is 0. */
     };
-    uint64_t version;
+    union {
+        uint64_t version;
+        uint64_t checksum; /* A transferred value has this checksum. */
+    };
     union {
         uint64_t operand;     /* Only the encoding uses this name. */
         uint64_t event_alias; /* The value is a cake__event_alias_t, or 0. */
@@ -113,6 +125,7 @@ typedef struct cake__envelope {
         uint64_t offset;      /* The target has staged the stream of a move up to this offset. */
         uint64_t epoch;       /* The moved buckets get this epoch. */
         uint64_t is_paused;
+        uint64_t key_hash;
         uint64_t base_version; /* The receiver of a catalog has this version of it. */
     };
     union {
@@ -171,6 +184,7 @@ typedef struct cake__shard_verdict {
         uint64_t epoch;      /* The sealed buckets will get this epoch. */
         uint64_t table_seed; /* After a listing, this is the seed of the key table. */
         uint64_t key_hash;   /* A key with this hash is locked. */
+        uint64_t checksum;   /* A value with this checksum is too large for a dump, so PREPARE is refused as full. */
         uint64_t offset;     /* The piece starts at this offset of the stream. Version 0.4.0 always reports 0. */
     };
     uint64_t script_id; /* This script has roamed, unless the ID is 0. A host lists its u16 buckets in `data`. */

@@ -9,8 +9,8 @@
 
 #include <inttypes.h>
 
-/* These limits apply to a key that RENAME, COPY or MOVE transfers between shards. The target runs no other command
- * while it restores the key, and no single command can write more elements. */
+/* These limits apply to a key that RENAME, COPY or MOVE transfers between shards until all nodes have been upgraded.
+ * The target runs no other command while it restores the key, and no single command can write more elements. */
 #define TRANSFER_BYTES_MAX    (128u << 20)
 #define TRANSFER_ELEMENTS_MAX CAKE__RESP_ARGS_MAX
 
@@ -188,7 +188,9 @@ static bool check_key(cake__runner_t *runner, cake_slice_t key)
                                            : cake__refuse(runner, CAKE__REFUSED_MOVED);
     CAKE_ASSERT(shard_state->number == CAKE__HOME || cake__bucket_epoch(&shard_state->maps, db, bucket) > 0);
     CAKE_ASSERT(!shard_state->stored.is_retired); /* A shard retires without buckets, and gains none afterward. */
-    const bool is_taken = is_locked(shard_state, db, key, bucket);
+    const bool is_taken =
+        is_locked(shard_state, db, key, bucket) ||
+        (runner->context.phase.now_ns < shard_state->transfers.held_until_ns && cake__transfer_delays(runner, key));
     if (yields_key(runner, key, is_taken) || is_taken || is_throttled(runner, db, bucket)) {
         invocation->verdict.key_hash = cake__key_hash(db, key);
         return cake__refuse(runner, CAKE__REFUSED_LOCKED);
@@ -227,7 +229,7 @@ static bool may_drop_key(const cake__direct_t *direct, unsigned db, cake_slice_t
     const cake__shard_state_t *shard_state = &runner_of(direct)->shard_state;
     const unsigned bucket = is_sharded(shard_state, db) ? cake__bucket_of(key) : 0;
     return shard_state->is_valid && cake__shard_state_owns(shard_state, db, bucket) &&
-           !is_locked(shard_state, db, key, bucket);
+           !is_locked(shard_state, db, key, bucket) && !cake__transfer_holds(runner_of(direct), db, key);
 }
 
 /* ---- Listings ---------------------------------------------------------------------------------------------------- */
@@ -339,6 +341,11 @@ static bool admit_flush(cake__runner_t *runner, const cake__command_t *command, 
  * precedes each command of the source, so such a key is never dumped. */
 static bool admit_transfer(cake__resp_call_t *call)
 {
+    const cake__envelope_t *envelope = &cake__runner_of(call)->shard_state.invocation.envelope;
+    if ((envelope->flags & CAKE__KNOWS_HOSTS) != 0)
+        return cake__transfer_admit(call);
+    if (envelope->verb != CAKE__VERB_PREPARE)
+        return true;
     const cake__object_t *object = cake__direct_peek(call->txn, call->argv[1]);
     const uint64_t bytes = object == NULL ? 0 : cake__object_bytes(object);
     const uint64_t count = object == NULL || object->kind == CAKE__KEY_STRING ? 0 : cake__object_members(object).count;
@@ -426,7 +433,7 @@ bool cake__guard_admit_command(cake__resp_call_t *call)
         (void)allow_roaming(runner);
     if (rejection != NULL)
         return cake__reject(call, rejection);
-    if (runner->context.event_alias != NULL && invocation->envelope.verb == CAKE__VERB_PREPARE && !admit_transfer(call))
+    if (runner->context.event_alias != NULL && !admit_transfer(call))
         return false;
     invocation->may_write = !cake__has_no_effects(command);
     if (nesting != CAKE__IN_SCRIPT && !begin_command(call))

@@ -22,6 +22,9 @@ static bool (*const servers[CAKE__VERBS])(cake__runner_t *runner) = {
     [CAKE__VERB_CACHE_SCRIPT] = cake__serve_cache_script,
     [CAKE__VERB_SETTLE] = cake__serve_settle,
     [CAKE__VERB_LIST_TRANSACTIONS] = cake__serve_list_transactions,
+    [CAKE__VERB_READ_PIECE] = cake__serve_read_piece,
+    [CAKE__VERB_STORE_PIECE] = cake__serve_store_piece,
+    [CAKE__VERB_END_TRANSFER] = cake__serve_end_transfer,
 };
 
 /* Leaves only the other shards in the data of the envelope. */

@@ -7,6 +7,7 @@
  *   shard_dispatch.c   running an envelope               catalog.c       the shared scripts, functions and settings
  *   bucket_sizes.c     the sizes of the buckets          host.h          units that use the keys of other shards
  *   shared_time.c      one time for all shards           reservations.h  keeping transactions from starving
+ *   transfer.h         renaming a large value in pieces
  *
  * These records of the hidden database are the durable state:
  *
@@ -29,6 +30,7 @@
 #include "resp/modes/consistent/formats/plan.h"
 #include "resp/modes/consistent/leader/host.h"
 #include "resp/modes/consistent/leader/reservations.h"
+#include "resp/modes/consistent/leader/transfer.h"
 #include "types/engine/direct.h"
 
 #define CAKE__SHARD_STATE_RECORDS "shard/"
@@ -162,6 +164,7 @@ typedef struct cake__shard_state {
     uint64_t closed_until_ns; /* No transaction locks keys until this time, so that a wider lock gets its turn. */
     uint64_t closing_route;   /* This route wants that lock. */
     cake__reservations_t reservations;
+    cake__transfers_t transfers;
     cake__expiries_t expiries;
     /* A prepared write gives its keys the version of its preparation, so a key can change without reaching the current
      * version. No such write to the keys with one hash has been applied after the version in their element. */
@@ -294,6 +297,8 @@ void cake__outflow_end(cake__shard_state_t *shard_state);
 /* move_target.c */
 bool cake__serve_open(struct cake__runner *runner);
 bool cake__serve_stage(struct cake__runner *runner);
+/* Returns whether the memory and the disk of the shard have room for so many bytes from another shard. */
+bool cake__shard_has_room(const struct cake__runner *runner, uint64_t bytes);
 void cake__inflow_abandon(cake__shard_state_t *shard_state);
 /* Notes that these databases have left-over keys. */
 void cake__sweep_restart(cake__shard_state_t *shard_state, uint32_t dbs);

@@ -403,6 +403,9 @@ static void end_voting(cake__routing_t *route)
     } else if (obstacle->err != 0) {
         cake__coordinator_fail(route, obstacle,
                                obstacle->err == CAKE_EUNCERTAIN ? CAKE_ENOTENOUGHNODES : obstacle->err);
+    } else if (obstacle->refusal == CAKE__REFUSED_FULL && route->limits == 0 &&
+               route->splitter == &cake__transfer_splitter) {
+        cake__transfer_stream(route);
     } else if (obstacle->refusal == CAKE__REFUSED_VETOED && obstacle != &route->spare) {
         cake__coordinator_abort(route);
         merge_results(route, obstacle);

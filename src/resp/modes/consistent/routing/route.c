@@ -226,6 +226,8 @@ void cake__route_resume(void *arg)
 void cake__route_answer(cake__routing_t *route, int err)
 {
     (void)cake__route_queue(route, 0);
+    if (route->stream.id != 0)
+        cake__transfer_end(route);
     route->step = NULL;
     route->has_outcome = route->is_answered = true;
     route->outcome_err = err != 0 || route->outcome.err == 0 ? err : CAKE_EUNCERTAIN;
@@ -235,7 +237,7 @@ void cake__route_answer(cake__routing_t *route, int err)
 bool cake__route_wait(cake__routing_t *route, bool is_urgent)
 {
     cake_env_t *env = route->consistent->store->env;
-    const uint64_t waited_ms = (cake__now_ns(env) - route->start_ns) / CAKE_NS_PER_MS;
+    const uint64_t waited_ms = (cake__now_ns(env) - route->start_ns - route->untimed_ns) / CAKE_NS_PER_MS;
     if (route->consistent->sharding.is_stopped || waited_ms >= route->consistent->groups->options.timeout_ms ||
         (route->caller.is_abandoned != NULL &&
          route->caller.is_abandoned(route->caller.arg, waited_ms >= CAKE__DELAYED_MS)))

@@ -67,6 +67,19 @@ typedef struct cake__hosting {
     uint16_t avoided;
 } cake__hosting_t;
 
+/* A route whose value travels in pieces keeps this state across its attempts (split_transfer.c). */
+typedef struct cake__value_stream {
+    uint64_t id; /* The ID is 0 unless a transfer is under way. */
+    uint64_t checksum;
+    uint64_t key_hash;
+    uint16_t source, target;
+    uint64_t offset;   /* The latest piece has been read from this position. */
+    uint64_t round_ns; /* The current round has begun at this time. */
+    unsigned count;    /* The route has started so many transfers. */
+    bool is_last_round;
+    bool is_rejected; /* The bytes of the decider are the error for the client. */
+} cake__value_stream_t;
+
 /* A splitter turns one item into parts, and their replies into one. Errors are left in the buffers of the route. The
  * functions may run on a worker (cake__route_compute). */
 typedef struct cake__splitter {
@@ -91,6 +104,7 @@ struct cake__routing {
     cake_timer_t timer;
     unsigned waits;
     uint64_t start_ns;
+    uint64_t untimed_ns;  /* This much time since the start does not count against the timeout. */
     uint64_t ticket;      /* A route that has had to wait reserves keys under this random number. */
     uint64_t awaited_key; /* The route is in the queue of the key with this hash, unless the hash is 0. */
     uint64_t turn_ns;     /* The route has entered its queue, or become the first, at this time. */
@@ -152,6 +166,7 @@ struct cake__routing {
     void *lock_arg;
 
     cake__hosting_t hosting;
+    cake__value_stream_t stream;
 };
 
 #define CAKE__PARTS_FOR_EACH(part, route)                                                                              \
@@ -217,6 +232,11 @@ void cake__hosted_release(cake__routing_t *route, bool skips_parts);
 
 extern const cake__splitter_t cake__commands_splitter, cake__transfer_splitter, cake__database_splitter,
     cake__broadcast_splitter, cake__lock_splitter, cake__request_splitter;
+
+/* split_transfer.c. Ends an attempt that a shard has refused as full, and sends the value in pieces, perhaps anew. */
+void cake__transfer_stream(cake__routing_t *route);
+/* Tells the shards to drop what is left of the route's transfer, if it has one. */
+void cake__transfer_end(cake__routing_t *route);
 
 /* split_database.c. Adds a part for each owner of the databases, with its buckets in the envelope. */
 void cake__route_cover(cake__routing_t *route, uint32_t dbs);
