@@ -30,7 +30,7 @@ SHAPES = {
         *each("GETRANGE SUBSTR", "k {half} {half}"), "SETRANGE k {half} x{i}", "SETNX k v", "MSETNX k v", "!MSET k v",
         *each("!SETEX !PSETEX", "k 999999 v"), "DELIFEQ k other", "SET few ab; LCS k few LEN", "GETBIT k {n}",
         "SETBIT k {n}{i} 1", "BITFIELD k INCRBY u8 {n} 1", "BITFIELD_RO k GET u8 {n}", "BITPOS k 1",
-        "BITOP XOR to k few", "!MSETEX 1 k v EX 999999", "DELEX k IFEQ other", "DIGEST k", *WHOLE_KEY]),
+        "BITOP XOR to k few", "!MSETEX 1 k v EX 999999", *WHOLE_KEY]),
     "HyperLogLog": Shape("redis.call('PFADD', k, e)", ["PFADD k new{i}", "PFCOUNT k few", "PFMERGE to k few"]),
     "hash": Shape("redis.call('HSET', k, e, i)", [
         *each("HGET HMGET HEXISTS HSTRLEN HDEL", "k {e}"), *each("HSET HMSET HINCRBY HINCRBYFLOAT", "k {e} 7"),
@@ -89,6 +89,7 @@ WITHOUT_CASE = {
     **{f"cluster|{name}": "Only the Cluster port has it, and it walks the keys as KEYS does."
        for name in ("countkeysinslot", "getkeysinslot", "slot-stats")},
     "object|freq": "It requires an LFU policy, under which OBJECT IDLETIME fails. Both read one field of a key.",
+    **dict.fromkeys(("delex", "digest"), "Valkey lacks it. It reads a string at most once, as GET does."),
     "lolwut": "It reads no key.",
     **{f"function|{name}": "It changes libraries of functions, which are not keys."
        for name in ("delete", "flush", "load", "restore")},
