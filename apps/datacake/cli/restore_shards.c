@@ -49,16 +49,17 @@ static bool has_spread(const json_t *layout, const json_t *groups)
 static int await_shards(const args_t *args)
 {
     const uint64_t began_ms = monotonic_ms();
-    for (uint64_t unsteady_ms = began_ms;; nanosleep(&(struct timespec){.tv_nsec = POLL_NS}, NULL)) {
+    for (uint64_t unsteady_ms = began_ms, unstuck_ms = began_ms;;
+         nanosleep(&(struct timespec){.tv_nsec = POLL_NS}, NULL)) {
         json_t *layout = NULL, *listing = NULL;
         int status = fetch_json(args, "GET", "/cluster/shards", &layout);
         status = status != 0 ? status : fetch_json(args, "GET", "/groups?prefix=datacake.shard.", &listing);
         const uint64_t now_ms = monotonic_ms();
         unsteady_ms = has_spread(layout, json_object_get(listing, "groups")) ? unsteady_ms : now_ms;
-        const bool is_stuck = is_so(layout, "paused") && number_of(layout, "misplaced_buckets") > 0;
+        unstuck_ms = is_so(layout, "paused") && number_of(layout, "misplaced_buckets") > 0 ? unstuck_ms : now_ms;
         json_decref(layout);
         json_decref(listing);
-        if (is_stuck)
+        if (now_ms - unstuck_ms >= STEADY_MS)
             return fail(args, EXIT_OTHER,
                         "the shards cannot spread over the nodes, because the moves are paused; run datacake shards "
                         "--resume, and run this command again");
