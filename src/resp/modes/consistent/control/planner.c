@@ -101,7 +101,7 @@ static void on_survey(int err, const cake__shard_verdict_t *verdict, void *arg)
     cake__reader_t reader = cake__reader(verdict->data.data, verdict->data.len);
     cake__shard_report_decode(&reader, &shard->report);
     const cake_slice_t weights = cake__get_string(&reader, SIZE_MAX);
-    const cake_slice_t maps = cake__slice(reader.at, cake__reader_left(&reader));
+    const cake_slice_t maps = cake__get_rest(&reader);
     shard->reported_ns = cake__now_ns(consistent->store->env);
     const bool has_claims = cake__holdings_note_survey(shard, maps);
     if (cake__shard_is_outside(shard))

@@ -14,7 +14,7 @@
 #include "resp/modes/consistent/formats/bucket_map.h"
 
 #define CAKE__REVIEW_MS     1000u
-#define CAKE__RATE_SCALE    256u /* One unit per second has this rate. */
+#define CAKE__RATE_SCALE    256u /* Rates are in fixed point, and this value is one command per second. */
 #define CAKE__GROUP_BUCKETS 64u  /* A group has at most this many buckets. */
 
 /* This struct is the result of a review for one database. A zeroed struct has no traffic and no groups. */

@@ -49,7 +49,7 @@ bool cake__envelope_decode(cake_slice_t bytes, cake__envelope_t *out)
     out->clock_ms = (out->flags & CAKE__IS_TIMED) != 0 ? cake__get_at_most(&reader, INT64_MAX) : 0;
     out->sets = cake__get_string(&reader, SIZE_MAX);
     out->data = cake__get_string(&reader, SIZE_MAX);
-    out->item = cake__slice(reader.at, cake__reader_left(&reader));
+    out->item = cake__get_rest(&reader);
     return is_envelope && reader.err == 0 &&
            out->sets.len == (size_t)__builtin_popcount(out->dbs) * sizeof(cake__bucket_set_t);
 }
@@ -81,6 +81,6 @@ bool cake__shard_verdict_decode(cake_slice_t bytes, cake__shard_verdict_t *out)
     out->operand = cake__get_varint(&reader);
     out->script_id = (out->notes & CAKE__HAS_ROAMED) != 0 ? cake__get_varint(&reader) : 0;
     out->data = cake__get_string(&reader, SIZE_MAX);
-    out->result = cake__slice(reader.at, cake__reader_left(&reader));
+    out->result = cake__get_rest(&reader);
     return reader.err == 0;
 }

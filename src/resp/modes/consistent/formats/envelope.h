@@ -197,7 +197,8 @@ static inline uint64_t cake__key_hash(unsigned db, cake_slice_t key)
     return cake__hash_bytes(key.data, key.len) + db;
 }
 
-/* The name is the text or the digest of a script, or the name of a function. An ID is even, and never 0. */
+/* Returns the ID of a script, from the first argument of EVAL, EVALSHA or FCALL. The ID is never 0, and its lowest bit
+ * is clear, because routing/roaming.c keeps a flag there. */
 static inline uint64_t cake__script_id(cake_slice_t name)
 {
     return (cake__hash_bytes(name.data, name.len) | 2) & ~UINT64_C(1);

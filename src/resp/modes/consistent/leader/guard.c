@@ -380,7 +380,7 @@ static bool admit_database_command(cake__resp_call_t *call, cake__nesting_t nest
                                                                              : cake__guard_admit_listing(runner, db);
 }
 
-/* A script locks its declared keys even if it does not use them, except for the keys that a host lacks. */
+/* A script needs its declared keys even if it does not use them. A host checks only the keys that the script uses. */
 static bool begin_command(cake__resp_call_t *call)
 {
     cake__runner_t *runner = cake__runner_of(call);

@@ -227,7 +227,7 @@ bool cake__serve_settle(cake__runner_t *runner)
     if (shard_state->unsettled_ms == 0 || envelope->unsettled_ms != shard_state->unsettled_ms)
         return cake__decline(runner, CAKE__REFUSED_CHANGED);
     if (cake__plan_decode(cake__get_string(&reader, SIZE_MAX), &plan) != 0 || reader.err != 0 ||
-        cake__bucket_maps_merge(&others, cake__slice(reader.at, cake__reader_left(&reader))) != 0) {
+        cake__bucket_maps_merge(&others, cake__get_rest(&reader)) != 0) {
         (void)cake__refuse(runner, CAKE__REFUSED_FAILED);
     } else {
         if (shard_state->is_new &&

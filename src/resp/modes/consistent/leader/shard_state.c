@@ -107,7 +107,7 @@ static cake_slice_t read_prepared(cake_slice_t value, cake__prepared_t *out)
         memcpy(&out->buckets, buckets, sizeof out->buckets);
     out->keys = cake__get_string(&reader, SIZE_MAX);
     out->has_effects = cake__reader_left(&reader) > 0;
-    return cake__slice(reader.at, cake__reader_left(&reader));
+    return cake__get_rest(&reader);
 }
 
 static cake_slice_t find_prepared_record(const cake__runner_t *runner, uint64_t id)

@@ -82,7 +82,8 @@ static const cake__object_t *find_source(cake__runner_t *runner, unsigned db, ca
     return NULL;
 }
 
-/* The next two functions return the position after the piece, which is a number of bytes or of members. */
+/* The next two functions write one piece of a value, and return where the following piece starts. That position counts
+ * bytes in a string, and members in a collection. */
 static size_t write_bytes(const cake__runner_t *runner, cake_slice_t string, size_t from, cake__effect_writer_t *out)
 {
     const size_t len = (size_t)cake__min_u64(string.len - from, runner->shard_state.piece_bytes);
@@ -108,8 +109,8 @@ static size_t write_members(const cake__runner_t *runner, const cake__object_t *
     return from + count;
 }
 
-/* A piece consists of effects without a key. The shard need not own the key, because PREPARE checks that later. The
- * upper half of an offset in a string is the length of that string, which becomes part of the ID. */
+/* A piece consists of effects without a key. The shard need not own the key, because PREPARE checks that later. For a
+ * string, the upper 32 bits of the offset carry its total length, so the target can allocate the string once. */
 bool cake__serve_read_piece(cake__runner_t *runner)
 {
     cake__invocation_t *invocation = &runner->shard_state.invocation;

@@ -56,11 +56,6 @@ void cake__coordinator_fail(cake__routing_t *route, const cake__route_part_t *pa
     cake__route_answer(route, is_in_doubt ? CAKE_EUNCERTAIN : err);
 }
 
-static bool is_bundle(const cake__routing_t *route)
-{
-    return (route->limits & CAKE__BUNDLE) != 0;
-}
-
 /* A bundle of reads takes no locks, because most of its units would succeed without them. */
 static bool has_reached_limit(const cake__routing_t *route, const cake__route_part_t *part)
 {
@@ -502,7 +497,7 @@ static void begin_voting(cake__routing_t *route)
 
 /* ---- Starting ---------------------------------------------------------------------------------------------------- */
 
-/* Workers may list the same keys in different orders. */
+/* Clients that block on the same keys may list them in different orders, and still need the same queue. */
 static unsigned find_lowest_slot(const cake__command_t *command, const cake__resp_request_t *request)
 {
     unsigned slot = UINT_MAX;

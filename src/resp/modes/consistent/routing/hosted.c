@@ -34,11 +34,6 @@ static uint64_t now_ns(const cake__routing_t *route)
     return cake__now_ns(route->consistent->store->env);
 }
 
-static bool is_bundle(const cake__routing_t *route)
-{
-    return (route->limits & CAKE__BUNDLE) != 0;
-}
-
 /* ---- Reservations ------------------------------------------------------------------------------------------------ */
 
 static uint64_t reservation_ms(uint64_t round_ns)

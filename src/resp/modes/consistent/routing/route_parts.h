@@ -169,6 +169,11 @@ struct cake__routing {
     cake__value_stream_t stream;
 };
 
+static inline bool is_bundle(const cake__routing_t *route)
+{
+    return (route->limits & CAKE__BUNDLE) != 0;
+}
+
 #define CAKE__PARTS_FOR_EACH(part, route)                                                                              \
     for (cake__route_part_t **part##_at = (route)->parts, *part;                                                       \
          (route)->count > 0 && part##_at < (route)->parts + (route)->count && ((part) = *part##_at) != NULL;           \

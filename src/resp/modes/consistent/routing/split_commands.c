@@ -18,11 +18,6 @@ static bool is_transaction(const cake__routing_t *route)
     return route->item.type == CAKE__ITEM_TRANSACTION;
 }
 
-static bool is_bundle(const cake__routing_t *route)
-{
-    return (route->limits & CAKE__BUNDLE) != 0;
-}
-
 static size_t step_of(const cake__command_t *command)
 {
     return (size_t)command->keys[0].step;

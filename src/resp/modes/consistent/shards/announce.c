@@ -10,7 +10,7 @@ static void learn_announcement(cake__consistent_t *consistent, cake_slice_t anno
     cake__reader_t reader = cake__reader(announcement.data, announcement.len);
     const uint64_t seed = cake__get_u64(&reader);
     if (seed != 0 && seed == consistent->sharding.seed)
-        cake__shards_learn_maps(consistent, cake__slice(reader.at, cake__reader_left(&reader)));
+        cake__shards_learn_maps(consistent, cake__get_rest(&reader));
 }
 
 void cake__announce_serve(cake_rpc_call_t *call, cake__consistent_t *consistent)

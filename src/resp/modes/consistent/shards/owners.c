@@ -155,7 +155,7 @@ static int merge_record(cake__consistent_t *consistent, cake_slice_t record, boo
     sharding->seed = seed;
     int err = cake__owners_learn_plan(consistent, plan);
     if (err == 0)
-        err = cake__bucket_maps_merge(&sharding->maps, cake__slice(reader.at, cake__reader_left(&reader)));
+        err = cake__bucket_maps_merge(&sharding->maps, cake__get_rest(&reader));
     cake__shards_learn_maps(consistent, cake__slice(NULL, 0));
     cake__shards_open_known(consistent);
     for (reader = cake__reader(sizes.data, sizes.len); cake__reader_left(&reader) > 0;) {

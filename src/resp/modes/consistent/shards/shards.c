@@ -457,7 +457,7 @@ static void on_plan(int err, const cake__shard_verdict_t *verdict, void *arg)
     }
     sharding->polled_ns = started_ns;
     follow_plan(consistent);
-    follow_home_maps(consistent, cake__slice(reader.at, cake__reader_left(&reader)));
+    follow_home_maps(consistent, cake__get_rest(&reader));
 }
 
 void cake__shards_refresh(cake__consistent_t *consistent)
