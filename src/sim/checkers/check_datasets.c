@@ -21,11 +21,13 @@ static uint64_t add_to_hash(uint64_t hash, cake_slice_t bytes, uint64_t number)
     return cake__mix64(hash ^ cake__hash_bytes(bytes.data, bytes.len)) + number;
 }
 
-/* The form of a collection depends on its history, so neither its memory nor the sequence of its members counts. */
-static uint64_t hash_object(const cake__object_t *object)
+/* The form of a collection depends on its history, so neither its memory nor the sequence of its members counts. After
+ * SWAPDB, a key has at least the version of its database, and only that maximum survives a snapshot. */
+static uint64_t hash_object(const cake__database_t *database, const cake__object_t *object)
 {
+    const uint64_t version = cake__max_u64(object->version, database->version);
     uint64_t hash =
-        add_to_hash(cake__mix64(object->kind) + object->version, cake__object_key(object), cake__object_expiry(object));
+        add_to_hash(cake__mix64(object->kind) + version, cake__object_key(object), cake__object_expiry(object));
     if (object->kind == CAKE__KEY_STRING)
         return add_to_hash(hash, cake__object_string(object), 0);
     for (cake__order_walk_t walk = cake__object_walk(object); walk.left > 0;) {
@@ -44,7 +46,7 @@ static dataset_summary_t summarize_dataset(const cake__dataset_t *dataset)
         summary.hash =
             cake__mix64(cake__mix64(summary.hash) + database->by_expiry.count) + database->by_field_expiry.count;
         for (const cake__object_t *object; (object = cake__key_table_next(&keys)) != NULL;) {
-            summary.hash += cake__mix64(hash_object(object));
+            summary.hash += cake__mix64(hash_object(database, object));
             summary.volatile_bytes += cake__object_expiry(object) != 0 ? cake__object_bytes(object) : 0;
         }
     }
