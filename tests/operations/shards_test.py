@@ -86,14 +86,12 @@ def test_check_explains_each_cost(cluster):
             (["MULTI", "GET a", "SELECT 1", "GET a", "EXEC"], "several databases", "GET a and GET a", None),
             (["SELECT 1", "COPY a a DB 0"], "several databases", "COPY a a", None),
             (["MOVE a 1"], "several databases", "MOVE a", None),
+            (["SELECT 1", "SWAPDB 1 0"], "whole database", "SWAPDB", None),
             (["SELECT 1", "FLUSHALL"], "whole database", "FLUSHALL", None)):
         result = observe(node, *commands)
         (cost,) = result["costs"]
         assert reason in cost["reason"] and (cost["example"], cost["hash_tag"]) == (example or commands[0], tag), cost
         assert 0 < result["cross_shard_commands"] <= result["commands"] and not result["rejections"], result
-
-    result = observe(node, "SELECT 1", "SWAPDB 1 0")
-    assert [row["command"] for row in result["rejections"]] == ["swapdb"] and not result["costs"], result
 
 
 def test_a_pause_keeps_the_replicas_in_place_when_a_node_joins(cluster):

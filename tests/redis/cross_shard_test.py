@@ -45,10 +45,12 @@ def pipeline(client, commands):
     return [client.read() for _ in commands]
 
 
+def is_spread(node):
+    home, *shards = node.ask("GET", "/cluster/shards").json()["shards"] or [None]
+    return sum(300 < shard["buckets"] < 400 and bool(shard["leader"]) for shard in shards) == 3 and not home["buckets"]
+
+
 def start_cluster(cluster):
-    def is_spread(node):
-        shards = node.ask("GET", "/cluster/shards").json()["shards"]
-        return sum(shard["buckets"] > 300 and bool(shard["leader"]) for shard in shards[1:]) == 3
     nodes = [cluster.add(*FLAGS) for _ in range(3)]
     wait_for("the shards", lambda: all(map(is_spread, nodes)))
     return nodes
@@ -132,6 +134,25 @@ def test_scripts_cover_databases_and_stay_within_their_limits(cluster):
         1, b"OK", b"OK", 1]
     assert plain("GET", "k1") == b"1"
     assert client("EVAL", "redis.call('FLUSHALL') return redis.call('DBSIZE')", 1, "k2") == 0 == plain("DBSIZE")
+
+
+def test_swapdb_exchanges_a_sharded_and_an_unsharded_database(cluster):
+    nodes = start_cluster(cluster)
+    (client, plain), (other, _), (waiter, _) = map(open_clients, nodes)
+    keys = [f"k{number}" for number in range(300)]
+    assert client("MSET", *(word for key in keys for word in (key, "old"))) == b"OK"
+    assert plain("MSET", *(word for key in keys[:200] for word in (key, "new"))) == b"OK" and plain("RPUSH", "jobs", "a")
+    assert other("WATCH", "k1") == b"OK"
+    waiter.send("BLPOP", "jobs", 0)
+    waiter.file.flush()
+    assert plain("SWAPDB", 0, 1) == b"OK" and waiter.read() == [b"jobs", b"a"]
+    assert pipeline(other, [("MULTI",), ("DEL", "k1"), ("EXEC",)])[-1] is None
+    assert pipeline(other, [("GET", "k2"), ("SWAPDB", 1, 0), ("GET", "k2"), ("DBSIZE",)]) == [b"new", b"OK", b"old", 300]
+    assert pipeline(client, [("MULTI",), ("GET", "k3"), ("SWAPDB", 0, 1), ("GET", "k3"), ("DBSIZE",), ("EXEC",)])[-1] == [
+        b"old", b"OK", b"new", 200]
+    assert "out of range" in str(client("SWAPDB", 0, 16)) and "invalid first" in str(client("SWAPDB", "a", 0))
+    wait_for("the moves", lambda: is_spread(nodes[0]))
+    assert client("MGET", *keys) == [b"new"] * 200 + [None] * 100 and plain("MGET", *keys) == [b"old"] * 300
 
 
 if __name__ == "__main__":

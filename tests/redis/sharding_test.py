@@ -60,7 +60,6 @@ def check_commands_across_shards(client, other):
         assert client("WATCH", *SPREAD) == b"OK" and other("APPEND", changed, "!")
         assert pipeline(client, [("MULTI",), ("DEL", *SPREAD), ("EXEC",)])[-1] is None
     assert client("EXISTS", *SPREAD) == len(SPREAD)
-    assert "SWAPDB" in str(client("SWAPDB", 0, 1))
 
 
 def check_transfers(client, listener):

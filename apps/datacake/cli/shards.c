@@ -397,7 +397,7 @@ const command_t shards_command = {
         "Before you shard database 0, run this command while the application is busy:\n\n"
         "  datacake shards --check 0\n\n"
         "The check suggests hash tags that would keep the keys of a command on one shard. It exits with 9 if\n"
-        "sharding would reject a command, such as SWAPDB, if no command has arrived, or if a node was not\n"
+        "a node of version 0.4.0 would reject a command, if no command has arrived, or if a node was not\n"
         "observed.",
     .flags = shards_flags,
     .run = run_shards,

@@ -143,8 +143,8 @@ static size_t find_relative_ttl(resp_words_t command, int64_t *unit_ms)
     return word_is_among(name, "RESTORE") && !word_is_among(command.words[2], "0") ? 2 : 0;
 }
 
-/* Redis has accepted the command, so another attempt would meet the same difference, such as SWAPDB in a sharded
- * database, or keys in several slots on a node of version 0.4.0. */
+/* Redis has accepted the command, so another attempt would meet the same difference, such as keys in several
+ * slots on a node of version 0.4.0. */
 static bool on_replayed(void *arg, target_reply_t *answered)
 {
     target_t *target = arg;

@@ -111,15 +111,14 @@ class Databases(unittest.TestCase):
         self.assertRaises(datacake.NotFoundError, nodes[0].shard_check)
         self.assertRaises(datacake.InvalidError, nodes[0].start_shard_check, 0, 86401)
         nodes[0].start_shard_check(0, 3600)
-        for command in "GET a", "SUNION set:a set:b", "SUNION c d", "SINTER a b", "SWAPDB 0 0":
+        for command in "GET a", "SUNION set:a set:b", "SUNION c d", "SINTER a b":
             ask_redis(nodes[0], command)
         check = nodes[0].shard_check()
-        self.assertEqual((check.database, check.running, check.commands), (0, True, 5))
+        self.assertEqual((check.database, check.running, check.commands), (0, True, 4))
         self.assertEqual(check.cross_shard_commands, 3)
         self.assertEqual([(row.command, row.example, row.hash_tag, row.count) for row in check.costs],
                          [("sunion", "SUNION set:a set:b", "{set}", 2), ("sinter", "SINTER a b", None, 1)])
-        self.assertEqual([(row.command, row.count, row.reason.split()[0]) for row in check.rejections],
-                         [("swapdb", 1, "ERR")])
+        self.assertEqual(check.rejections, ())
 
     def test_invalid_arguments(self) -> None:
         self.assertRaises(datacake.InvalidError, nodes[0].database, 16)

@@ -101,7 +101,7 @@ typedef enum cake__spread {
     SPREAD_KEYS,
     SPREAD_SCAN,
     SPREAD_RANDOM,
-    SPREAD_SWAP, /* A sharded database rejects the command. */
+    SPREAD_SWAP, /* The arguments name two databases, and the command always has a host. */
 } cake__spread_t;
 
 /* COMMAND DOCS and the manual list the commands in these groups. registry.c describes each group. */

@@ -78,7 +78,7 @@ size_t cake__list_leaders(const cake__consistent_run_t *run, const cake__shard_t
 static bool may_serve(const cake__shard_state_t *shard_state, unsigned db, unsigned bucket)
 {
     const cake__prepared_t *move = shard_state->bucket_lock;
-    return cake__shard_state_owns(shard_state, db, bucket) &&
+    return cake__shard_state_owns(shard_state, db, bucket) && !cake__shard_state_is_swapping(shard_state) &&
            (move == NULL || move->db != db || !cake__bucket_set_has(&move->buckets, bucket));
 }
 

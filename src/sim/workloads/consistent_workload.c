@@ -460,14 +460,19 @@ static int open_port(void *arg, cake_sim_t *sim, uint16_t node_id, cake_node_t *
     cake_addr_format(&addr, address);
     options.listen_addr = address;
     options.trusts_network = true;
-    const cake_redis_db_t dbs[] = {{.keyspace = CAKE__REDIS_KEYSPACE},
-                                   {.number = run->scratch_db, .keyspace = "scratch"},
-                                   {.number = run->log_dbs[1], .keyspace = "second"}};
+    cake_redis_db_t dbs[5] = {{.keyspace = CAKE__REDIS_KEYSPACE}, {.number = run->scratch_db, .keyspace = "scratch"}};
     options.dbs = dbs;
-    options.db_count = run->log_dbs[1] == 0 ? 2 : 3;
+    options.db_count = 2;
+    if (run->log_dbs[1] != 0)
+        dbs[options.db_count++] = (cake_redis_db_t){.number = run->log_dbs[1], .keyspace = "second"};
+    if (run->sharded != NULL && run->sharded->swaps) {
+        dbs[options.db_count++] = (cake_redis_db_t){.number = run->sharded->swapped_dbs[0], .keyspace = "live"};
+        dbs[options.db_count++] = (cake_redis_db_t){.number = run->sharded->swapped_dbs[1], .keyspace = "spare"};
+    }
+    for (size_t i = 0; i < options.db_count; i++)
+        options.consistent_dbs |= 1u << dbs[i].number;
     options.events = run->has_events ? "Kl" : NULL;
     options.groups = cake_sim_groups(sim, node_id);
-    options.consistent_dbs = 1u | 1u << run->scratch_db | 1u << run->log_dbs[1];
     options.sharded_dbs = run->sharded != NULL ? cake__sharded_option(run, node_id) : 0;
     options.replicas = run->replicas;
     options.max_memory_policy = run->policy;

@@ -6,6 +6,7 @@
  *   sharded_api.c       sends transactions and scans through cake_consistent_async
  *   sharded_moves.c     orders further moves, and aims requests and faults at them
  *   sharded_programs.h  compares random commands and scripts with an unsharded database
+ *   sharded_swaps.c     exchanges two databases with SWAPDB
  *   check_shards.c      checks the owners of the buckets, and the final state of the shards
  *
  * The requests of the kind CAKE__DEMAND_SPREAD use four further families of keys, each of which spans several slots:
@@ -40,10 +41,14 @@ typedef enum cake__spread_verb {
     CAKE__SCAN_LASTING, /* The target is the number of the first request of the scan. */
     CAKE__SPREAD_VERBS,
 
-    /* Only sharded_episodes.c sends the remaining verbs. */
+    /* Only sharded_episodes.c sends the next three verbs. */
     CAKE__RUN_PROGRAM, /* The target is the role of the program, and `element` is its position in the episode. */
     CAKE__RAISE_COUNTER,
     CAKE__FOLLOW_COUNTER, /* If the target is 1, the script only reads. */
+
+    /* Only sharded_swaps.c sends the remaining verbs. They store the generation of their reply in `element`. */
+    CAKE__SWAP_DATABASES,
+    CAKE__READ_GENERATION,
 } cake__spread_verb_t;
 
 typedef struct cake__sharded_run {
@@ -53,6 +58,8 @@ typedef struct cake__sharded_run {
     unsigned cell_db; /* This database has the cell keys. Unless it is 0, clients also clear it with FLUSHDB. */
     uint32_t token;   /* This request creates the token, unless the number is 0. */
     bool uses_api;
+    bool swaps; /* The nodes also have swapped_dbs. */
+    unsigned swapped_dbs[2];
     bool mixes_pipelines;
     bool crosses_slots;             /* The scripts on the logs, the moves and the blocked clients use several slots. */
     uint32_t episode_one_in;        /* Of this many steps, one starts an episode. The value 0 means none. */
@@ -117,6 +124,14 @@ void cake__keep_program_reply(const cake__demand_t *demand, cake_slice_t bytes);
 /* Reads the keys of all episodes, and checks their histories. Time passes in this function. */
 void cake__end_episodes(cake__consistent_run_t *run);
 void cake__free_episodes(cake__sharded_run_t *sharded);
+
+/* sharded_swaps.c */
+void cake__swaps_begin(cake__consistent_run_t *run);
+void cake__send_swap_request(cake__consistent_run_t *run, cake__trial_node_t *node);
+void cake__add_swap_commands(cake__pipeline_t *pipeline, cake__demand_t *demand);
+void cake__check_swap_reply(cake__consistent_run_t *run, cake__demand_t *demand, cake_slice_t bytes);
+/* Checks the keys after the faults. Time passes in this function. */
+void cake__end_swaps(cake__consistent_run_t *run);
 
 /* check_shards.c */
 /* Logs the envelope that the leader has just run, at the level debug. */

@@ -130,7 +130,9 @@ void cake__add_spread_commands(cake__pipeline_t *pipeline, cake__demand_t *deman
 {
     const cake__consistent_run_t *run = pipeline->run;
     const unsigned salt = run->sharded->salt;
-    if (demand->verb > CAKE__SPREAD_VERBS)
+    if (demand->verb >= CAKE__SWAP_DATABASES)
+        cake__add_swap_commands(pipeline, demand);
+    else if (demand->verb > CAKE__SPREAD_VERBS)
         cake__add_program_commands(pipeline, demand);
     else if (demand->verb == CAKE__TRANSFER)
         add_transfer(pipeline, demand);
@@ -305,6 +307,10 @@ static void check_token_count(cake__consistent_run_t *run, const cake__demand_t 
 
 void cake__check_spread_reply(cake__consistent_run_t *run, cake__demand_t *demand, cake_slice_t bytes)
 {
+    if (demand->verb >= CAKE__SWAP_DATABASES) {
+        cake__check_swap_reply(run, demand, bytes);
+        return;
+    }
     if (demand->verb == CAKE__RUN_PROGRAM) {
         cake__keep_program_reply(demand, bytes);
         return;

@@ -82,6 +82,8 @@ void cake__order_random_move(cake__consistent_run_t *run, cake__trial_node_t *no
     const cake__consistent_t *consistent = &run->ports[node->id - 1]->consistent;
     const cake__sharding_t *sharding = &consistent->sharding;
     cake__planned_move_t move = {.db = draw_below(run, 3) == 0 ? run->sharded->cell_db : 0};
+    if (run->sharded->swaps && draw_below(run, 2) == 0)
+        move.db = run->sharded->swapped_dbs[draw_below(run, 2)];
     if ((sharding->plan.wanted_dbs >> move.db & 1) == 0)
         return;
     const unsigned first = draw_below(run, CAKE__BUCKETS), count = 1 + draw_below(run, CAKE__BUCKETS / 2);

@@ -57,6 +57,7 @@ void cake__sharded_begin(cake__consistent_run_t *run)
     sharded->crosses_slots = draw_below(run, 2) == 0;
     sharded->episode_one_in = draw_below(run, 4) == 0 ? 0 : 4u << draw_below(run, 3);
     name_keys(run);
+    cake__swaps_begin(run);
     run->leaders_only_read = false;
     if (!cake__may_requests_fail(run) && run->loop_budget != 0)
         run->loop_budget = CALM_BUDGET;
@@ -126,6 +127,8 @@ void cake__sharded_step(cake__consistent_run_t *run, cake__trial_node_t *node)
         cake__send_mixed_pipeline(run, node);
     if (run->sharded->episode_one_in != 0 && run->bursts_left > 0 && draw_below(run, run->sharded->episode_one_in) == 0)
         cake__start_episode(run);
+    if (run->sharded->swaps && run->bursts_left > 0 && cake__may_send_more(run) && draw_below(run, 4) == 0)
+        cake__send_swap_request(run, node);
     if (run->sharded->move_one_in != 0 && draw_below(run, run->sharded->move_one_in) == 0)
         cake__order_random_move(run, node);
     continue_rolling_restart(run, node);
@@ -180,6 +183,7 @@ void cake__sharded_check(cake__consistent_run_t *run)
     for (size_t i = 0; i < CAKE_COUNT_OF(verbs); i++)
         cake__require_success(run, cake__draw_member(run->trial, CAKE__TRIAL_DRAW_WORKLOAD),
                               (cake__demand_t){.kind = CAKE__DEMAND_SPREAD, .verb = verbs[i]});
+    cake__end_swaps(run);
     cake__end_episodes(run);
     if (!cake__sharded_settle(run))
         return;

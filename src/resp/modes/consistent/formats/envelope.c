@@ -1,5 +1,7 @@
 #include "resp/modes/consistent/formats/envelope.h"
 
+#include "types/dataset/object.h"
+
 const cake__bucket_set_t *cake__envelope_set(const cake__envelope_t *envelope, unsigned db)
 {
     if ((envelope->dbs >> db & 1) == 0)
@@ -24,6 +26,10 @@ void cake__envelope_encode(const cake__envelope_t *envelope, cake__buf_t *out)
         cake__put_varint(out, envelope->begun_ms);
         cake__put_varint(out, envelope->clock_ms);
     }
+    if ((envelope->flags & CAKE__SWAPS) != 0) {
+        cake__put_varint(out, envelope->new_version);
+        cake__put_string(out, envelope->new_owners);
+    }
     cake__put_string(out, envelope->sets);
     cake__put_string(out, envelope->data);
     cake__put_bytes(out, envelope->item.data, envelope->item.len);
@@ -34,7 +40,7 @@ bool cake__envelope_decode(cake_slice_t bytes, cake__envelope_t *out)
     cake__reader_t reader = cake__reader(bytes.data, bytes.len);
     const bool is_envelope = cake__get_varint(&reader) == CAKE__ITEM_ENVELOPE;
     out->verb = (cake__shard_verb_t)cake__get_at_most(&reader, CAKE__VERBS - 1);
-    out->flags = (unsigned)cake__get_at_most(&reader, 2 * CAKE__IS_TIMED - 1);
+    out->flags = (unsigned)cake__get_at_most(&reader, 2 * CAKE__SWAPS - 1);
     out->db = (unsigned)cake__get_at_most(&reader, CAKE_REDIS_DBS_MAX - 1);
     out->peer = (uint16_t)cake__get_at_most(&reader, UINT16_MAX);
     out->id = cake__get_varint(&reader);
@@ -47,6 +53,8 @@ bool cake__envelope_decode(cake_slice_t bytes, cake__envelope_t *out)
     out->dbs = (uint32_t)cake__get_at_most(&reader, UINT16_MAX);
     out->begun_ms = (out->flags & CAKE__IS_TIMED) != 0 ? cake__get_at_most(&reader, INT64_MAX) : 0;
     out->clock_ms = (out->flags & CAKE__IS_TIMED) != 0 ? cake__get_at_most(&reader, INT64_MAX) : 0;
+    out->new_version = (out->flags & CAKE__SWAPS) != 0 ? cake__get_at_most(&reader, CAKE__VERSION_MAX - 1) : 0;
+    out->new_owners = (out->flags & CAKE__SWAPS) != 0 ? cake__get_string(&reader, SIZE_MAX) : cake__slice(NULL, 0);
     out->sets = cake__get_string(&reader, SIZE_MAX);
     out->data = cake__get_string(&reader, SIZE_MAX);
     out->item = cake__get_rest(&reader);

@@ -80,12 +80,13 @@ typedef enum cake__envelope_flag {
     CAKE__BUNDLE = 1 << 6,      /* The transaction is refused as full if it needs a worker or a command is rejected. */
     CAKE__PULLS_AHEAD = 1 << 7, /* PULL continues after the previous piece, which the target has not staged yet. */
 
-    /* A leader without CAKE__FEATURE_CROSS_SHARD ignores the next four flags, and rejects the last one. */
+    /* A leader without CAKE__FEATURE_CROSS_SHARD ignores the next four flags, and rejects the last two. */
     CAKE__KNOWS_HOSTS = 1 << 8, /* The sender understands notes, and can run a unit that uses several shards. */
     CAKE__HOSTS = 1 << 9,       /* The shard is the host of the unit, and `data` has a transcript (transcript.h). */
     CAKE__RESERVES = 1 << 10,   /* The route reserves the keys of the unit for patience_ms. */
     CAKE__IS_STAGED = 1 << 15,  /* The target has received the value with `checksum` in pieces. */
     CAKE__IS_TIMED = 1 << 16,   /* The encoding includes begun_ms and clock_ms. */
+    CAKE__SWAPS = 1 << 17,      /* The vote covers a SWAPDB, and the encoding includes new_version and new_owners. */
 } cake__envelope_flag_t;
 
 #define CAKE__SHORT_REPLY_MAX (256u << 10)
@@ -132,11 +133,13 @@ typedef struct cake__envelope {
         uint64_t route;         /* This number identifies the route of an item. */
         uint64_t source_number; /* The source of a move has sealed the buckets in the effects with this number. */
     };
-    uint64_t waited_ms;   /* The route has been waiting for this long. */
-    uint64_t patience_ms; /* The shard asks the decider about a lock of this age. */
-    uint32_t dbs;         /* `sets` has one cake__bucket_set_t for each database in this mask. */
-    uint64_t begun_ms;    /* The route has begun at this Unix time. */
-    uint64_t clock_ms;    /* The item runs as of this Unix time, unless it is 0. */
+    uint64_t waited_ms;      /* The route has been waiting for this long. */
+    uint64_t patience_ms;    /* The shard asks the decider about a lock of this age. */
+    uint32_t dbs;            /* `sets` has one cake__bucket_set_t for each database in this mask. */
+    uint64_t begun_ms;       /* The route has begun at this Unix time. */
+    uint64_t clock_ms;       /* The item runs as of this Unix time, unless it is 0. */
+    uint64_t new_version;    /* The swapped databases get this version, which no shard has reached yet. */
+    cake_slice_t new_owners; /* These bucket maps have the entries that the swap changes. */
     cake_slice_t sets;
     cake_slice_t data;
     cake_slice_t item;

@@ -43,7 +43,8 @@ typedef struct cake__shard_report {
     uint64_t loss_ms;      /* The shard has last opened lost buckets at this Unix time, unless it is 0. */
     uint64_t loss_buckets;
     uint64_t is_unsettled;
-    uint64_t is_sealed; /* The shard waits for the target of a move to decide. */
+    uint64_t is_sealed;   /* The shard waits for the decision of a move or a swap. */
+    uint64_t is_swapping; /* That decision may give buckets to the shard. */
 } cake__shard_report_t;
 
 #define CAKE__PLAN_LOSSES 16u

@@ -13,10 +13,13 @@ bool cake__remote_call_read(cake__reader_t *reader, cake__remote_call_t *out)
         return false;
     out->bytes = cake__get_string(reader, SIZE_MAX);
     cake__reader_t call = cake__reader(out->bytes.data, out->bytes.len);
-    out->kind = (cake__remote_kind_t)cake__get_at_most(&call, CAKE__REMOTE_WATCH);
+    out->kind = (cake__remote_kind_t)cake__get_at_most(&call, CAKE__REMOTE_SWAP);
     out->db = (unsigned)cake__get_at_most(&call, CAKE_REDIS_DBS_MAX - 1);
     out->key = cake__get_string(&call, SIZE_MAX);
     out->args = cake__get_rest(&call);
+    if (out->kind == CAKE__REMOTE_SWAP &&
+        (out->args.len != 1 || cake__swapped_db(out) >= CAKE_REDIS_DBS_MAX || cake__swapped_db(out) == out->db))
+        call.err = CAKE_EPARSE;
     reader->err = reader->err != 0 ? reader->err : call.err;
     return reader->err == 0;
 }

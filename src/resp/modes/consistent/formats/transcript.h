@@ -34,6 +34,7 @@ typedef enum cake__remote_kind {
      * u64 hash, the excerpt and the effects as strings, and for each event a u8 class and a string -> nothing */
     CAKE__REMOTE_WRITE,
     CAKE__REMOTE_WATCH, /* a cake__key_read_t -> u8: whether the key has changed */
+    CAKE__REMOTE_SWAP,  /* All shards run SWAPDB (swaps.h). The key is empty. u8 the other database -> nothing */
 } cake__remote_kind_t;
 
 typedef struct cake__remote_call {
@@ -53,6 +54,17 @@ typedef struct cake__host_report {
     uint64_t clock_ms;    /* The run has used this time. */
     cake_slice_t calls;
 } cake__host_report_t;
+
+static inline bool cake__is_for_all_shards(const cake__remote_call_t *call)
+{
+    return call->kind == CAKE__REMOTE_DATABASE || call->kind == CAKE__REMOTE_SWAP;
+}
+
+/* Returns the second database of a call of the kind CAKE__REMOTE_SWAP. */
+static inline unsigned cake__swapped_db(const cake__remote_call_t *call)
+{
+    return *(const uint8_t *)call->args.data;
+}
 
 /* Appends the start of a call, without its length. The caller appends the arguments. */
 void cake__remote_call_begin(cake__buf_t *out, cake__remote_kind_t kind, unsigned db, cake_slice_t key);

@@ -322,9 +322,12 @@ void cake__copies_drop_effects(cake__runner_t *runner)
     runner->context.messages = (cake__buf_t){.alloc = messages.alloc};
     cake__runner_undo_unit(runner);
     runner->context.messages = messages;
+    (void)cake__swap_restore_maps(&runner->shard_state);
     cake__reader_t reader = cake__reader(effects.data, effects.len);
     for (cake__effect_t effect = {.db = 0}; txn->err == 0 && cake__effect_read(&reader, &effect);) {
-        if (!is_foreign(&runner->shard_state, &effect))
+        if (effect.type == CAKE__EFFECT_SWAP)
+            cake__swap_apply(runner, effect.db, (unsigned)effect.other_db);
+        else if (!is_foreign(&runner->shard_state, &effect))
             cake__direct_apply(txn, &effect);
     }
     direct->changes = changes;

@@ -234,10 +234,14 @@ static bool may_drop_key(const cake__direct_t *direct, unsigned db, cake_slice_t
 
 /* ---- Listings ---------------------------------------------------------------------------------------------------- */
 
+static const cake__bucket_set_t *find_listed_buckets(const cake__invocation_t *invocation, unsigned db)
+{
+    return cake__envelope_set(&invocation->envelope, cake__swaps_origin(&invocation->swaps, db));
+}
+
 static bool lists_key(const cake__direct_t *direct, cake_slice_t key)
 {
-    const cake__bucket_set_t *buckets =
-        cake__envelope_set(&runner_of(direct)->shard_state.invocation.envelope, direct->db);
+    const cake__bucket_set_t *buckets = find_listed_buckets(&runner_of(direct)->shard_state.invocation, direct->db);
     return buckets == NULL || cake__bucket_set_has(buckets, cake__bucket_of(key));
 }
 
@@ -248,10 +252,11 @@ static size_t count_keys(cake__txn_t *txn)
     const cake__shard_state_t *shard_state = &runner->shard_state;
     const unsigned db = txn->direct->db;
     const cake__database_t *database = txn->direct->dataset->dbs[db];
-    const cake__bucket_set_t *buckets = cake__envelope_set(&shard_state->invocation.envelope, db);
+    const cake__bucket_set_t *buckets = find_listed_buckets(&shard_state->invocation, db);
+    const unsigned origin = cake__swaps_origin(&shard_state->invocation.swaps, db);
     const cake__bucket_set_t owned = cake__buckets_of(&shard_state->maps, db, shard_state->number);
     if (buckets == NULL ||
-        ((shard_state->stored.foreign_dbs >> db & 1) == 0 && memcmp(buckets, &owned, sizeof owned) == 0))
+        ((shard_state->stored.foreign_dbs >> origin & 1) == 0 && memcmp(buckets, &owned, sizeof owned) == 0))
         return database->objects.count;
     const int err = cake__dataset_count_keys(txn->direct->dataset, db, 2 * shard_state->walked_keys);
     if (err == CAKE_EBUSY)
@@ -284,7 +289,7 @@ bool cake__guard_admit_listing(cake__runner_t *runner, unsigned db)
 {
     cake__shard_state_t *shard_state = &runner->shard_state;
     const cake__envelope_t *envelope = &shard_state->invocation.envelope;
-    const bool names_buckets = cake__envelope_set(envelope, db) != NULL;
+    const bool names_buckets = find_listed_buckets(&shard_state->invocation, db) != NULL;
     if (!is_settled(runner))
         return false;
     if (is_sharded(shard_state, db) && !names_buckets)
@@ -361,6 +366,21 @@ static bool admit_transfer(cake__resp_call_t *call)
     return false;
 }
 
+/* Without a host, only the home group can swap two databases, and only if they are not sharded. */
+static bool admit_swap(cake__resp_call_t *call, cake__nesting_t nesting)
+{
+    cake__runner_t *runner = cake__runner_of(call);
+    const cake__shard_state_t *shard_state = &runner->shard_state;
+    if (!shard_state->host.is_active && !names_sharded_db(call, shard_state))
+        return lock_shard(runner);
+    (void)allow_roaming(runner);
+    if (!shard_state->host.is_active)
+        return cake__refuse(runner, CAKE__REFUSED_MOVED);
+    cake__host_admit(runner, call, nesting == CAKE__IN_SCRIPT);
+    call->substitute = cake__swap_on_all_shards;
+    return true;
+}
+
 /* Within a script or transaction, a command on a whole sharded database needs a host. */
 static bool admit_database_command(cake__resp_call_t *call, cake__nesting_t nesting)
 {
@@ -376,8 +396,7 @@ static bool admit_database_command(cake__resp_call_t *call, cake__nesting_t nest
         if (!cake__host_admit_database(runner, call))
             return true;
     }
-    return command->spread == SPREAD_FLUSH || command->spread == SPREAD_SWAP ? admit_flush(runner, command, db)
-                                                                             : cake__guard_admit_listing(runner, db);
+    return command->spread == SPREAD_FLUSH ? admit_flush(runner, command, db) : cake__guard_admit_listing(runner, db);
 }
 
 /* A script needs its declared keys even if it does not use them. A host checks only the keys that the script uses. */
@@ -425,8 +444,7 @@ bool cake__guard_admit_command(cake__resp_call_t *call)
     const cake__nesting_t nesting = call->reply.out != &runner->session.out ? CAKE__IN_SCRIPT
                                     : runner->session.state.is_in_multi     ? CAKE__IN_TRANSACTION
                                                                             : CAKE__AT_TOP_LEVEL;
-    const char *rejection = (!invocation->may_cross || command->spread == SPREAD_SWAP) &&
-                                    involves_sharded_db(call, &runner->shard_state, runner->direct.db)
+    const char *rejection = !invocation->may_cross && involves_sharded_db(call, &runner->shard_state, runner->direct.db)
                                 ? cake__sharding_rejection(command, call->argv, call->argc, nesting)
                                 : NULL;
     if (rejection != NULL && nesting == CAKE__IN_SCRIPT)
@@ -439,7 +457,7 @@ bool cake__guard_admit_command(cake__resp_call_t *call)
     if (nesting != CAKE__IN_SCRIPT && !begin_command(call))
         return false;
     if (command->spread >= SPREAD_FLUSH)
-        return admit_database_command(call, nesting);
+        return command->spread == SPREAD_SWAP ? admit_swap(call, nesting) : admit_database_command(call, nesting);
     invocation->unadmitted -= nesting == CAKE__IN_TRANSACTION;
     if (runner->shard_state.host.is_active)
         cake__host_admit(runner, call, nesting == CAKE__IN_SCRIPT);
@@ -466,6 +484,8 @@ bool cake__guard_admit_item(cake__runner_t *runner)
     if (envelope->verb == CAKE__VERB_DECIDE &&
         (envelope->fence != shard_state->stored.fence || shard_state->stored.is_retired))
         return cake__refuse(runner, CAKE__REFUSED_FENCED);
+    if ((envelope->flags & CAKE__SWAPS) != 0)
+        return lock_shard(runner) && cake__swap_admit(runner);
     if ((envelope->flags & CAKE__LOCKS_ALL) != 0)
         return lock_shard(runner);
     const bool is_closed = runner->context.phase.now_ns < shard_state->closed_until_ns &&
@@ -526,12 +546,32 @@ static bool exceeds_limits(const cake__runner_t *runner)
             (invocation->unadmitted != 0 || (cake__runner_has_written(runner) && cake__runner_is_full(runner))));
 }
 
+/* Ends a unit that prepares or decides. */
+static int vote(cake__runner_t *runner, bool is_vetoed, uint32_t swapped_dbs)
+{
+    const cake__envelope_t *envelope = &runner->shard_state.invocation.envelope;
+    if (is_vetoed) {
+        if (cake__runner_has_written(runner))
+            cake__runner_undo_unit(runner);
+        return cake__runner_end_unit(runner);
+    }
+    if (swapped_dbs != 0)
+        cake__shard_state_store_maps(runner, envelope->new_owners);
+    if (envelope->verb == CAKE__VERB_PREPARE) {
+        cake__participant_prepare(runner, swapped_dbs);
+        return cake__runner_end_unit(runner);
+    }
+    cake__participant_decide(runner, envelope->data);
+    return swapped_dbs != 0 ? cake__swap_decide(runner, swapped_dbs) : cake__runner_end_unit(runner);
+}
+
 int cake__guard_end_unit(cake__runner_t *runner, bool is_vetoed)
 {
     cake__invocation_t *invocation = &runner->shard_state.invocation;
     const cake__shard_verb_t verb = invocation->envelope.verb;
     if (runner->shard_state.host.is_active)
         cake__host_end_unit(runner);
+    const uint32_t swapped_dbs = invocation->swaps.dbs == 0 ? 0 : cake__swap_restore_maps(&runner->shard_state);
     invocation->is_open = runner->direct.has_shared_cursors = false;
     runner->direct.random_state = 0;
     runner->context.event_alias = NULL;
@@ -549,13 +589,7 @@ int cake__guard_end_unit(cake__runner_t *runner, bool is_vetoed)
             runner->direct.dataset->version; /* An eviction may follow, and change the keys. */
         return err;
     }
-    if (is_vetoed && cake__runner_has_written(runner))
-        cake__runner_undo_unit(runner);
-    else if (!is_vetoed && verb == CAKE__VERB_PREPARE)
-        cake__participant_prepare(runner);
-    else if (!is_vetoed)
-        cake__participant_decide(runner, invocation->envelope.data);
-    const int err = cake__runner_end_unit(runner);
+    const int err = vote(runner, is_vetoed, swapped_dbs);
     invocation->has_voted = err == 0 && !is_vetoed;
     if (invocation->has_voted && verb == CAKE__VERB_PREPARE)
         cake__shard_state_update_locks(runner, invocation->envelope.id);

@@ -318,7 +318,7 @@ static void report_buckets(cake__runner_t *runner)
     }
     for (cake__remote_call_t call;
          buckets->len < REPORTED_BUCKETS * sizeof(uint16_t) && cake__remote_call_read(&calls, &call);) {
-        if (call.db == db && call.kind != CAKE__REMOTE_DATABASE)
+        if (call.db == db && !cake__is_for_all_shards(&call))
             add_bucket(buckets, call.key);
     }
     if (buckets->err != 0)

@@ -8,7 +8,7 @@
 
 #define UNLOCKED_BYTES_PER_OPERATION 16u /* Unlocking keys of this size takes about as long as an operation. */
 
-/* Changes of the hidden database only cache scripts, and no lock protects them. */
+/* Other changes of the hidden database than the owners after a swap only cache scripts, and no lock protects them. */
 static void copy_effects(cake__runner_t *runner, cake__effect_writer_t *to)
 {
     const cake__buf_t *effects = &runner->direct.effects.bytes, *messages = &runner->context.messages;
@@ -16,7 +16,7 @@ static void copy_effects(cake__runner_t *runner, cake__effect_writer_t *to)
     cake__reader_t reader =
         effects->len == start ? cake__reader(NULL, 0) : cake__reader(effects->data + start, effects->len - start);
     for (cake__effect_t effect = {.db = 0}; cake__effect_read(&reader, &effect);) {
-        if (effect.db != CAKE__DATASET_META)
+        if (effect.db != CAKE__DATASET_META || cake__slice_equal(effect.key, cake__slice_str(CAKE__MAPS_RECORD)))
             cake__effect_write(to, &effect);
     }
     if (messages->len > 0)
@@ -47,7 +47,7 @@ static bool is_backup(const cake__envelope_t *envelope)
            item.type == CAKE__ITEM_TRANSACTION && item.count == 0;
 }
 
-void cake__participant_prepare(cake__runner_t *runner)
+void cake__participant_prepare(cake__runner_t *runner, uint32_t swapped_dbs)
 {
     cake__invocation_t *invocation = &runner->shard_state.invocation;
     const cake__envelope_t *envelope = &invocation->envelope;
@@ -65,7 +65,9 @@ void cake__participant_prepare(cake__runner_t *runner)
                                        .kind = locks_all ? CAKE__LOCKS_SHARD : CAKE__LOCKS_KEYS,
                                        .decider = envelope->peer,
                                        .fence = envelope->fence,
-                                       .version = runner->direct.dataset->version + 1,
+                                       .version =
+                                           cake__max_u64(runner->direct.dataset->version + 1, envelope->new_version),
+                                       .swapped_dbs = swapped_dbs,
                                        .patience_ms = envelope->patience_ms + reply_ms,
                                        .keys = cake__buf_slice(&invocation->keys)};
     cake__effect_writer_t effects = {.bytes.alloc = runner->context.alloc};
@@ -168,12 +170,15 @@ bool cake__serve_finish(cake__runner_t *runner)
         return true;
     const bool moves = envelope->verb == CAKE__VERB_COMMIT && prepared->kind == CAKE__LOCKS_BUCKETS;
     const bool writes = envelope->verb == CAKE__VERB_COMMIT && prepared->has_effects;
+    const uint32_t swapped_dbs = writes && prepared->kind == CAKE__LOCKS_SHARD ? prepared->swapped_dbs : 0;
     cake__runner_begin_unit(runner);
     (void)cake__direct_spend(&runner->context.txn, prepared->keys.len / UNLOCKED_BYTES_PER_OPERATION);
     if (moves)
         give_away(runner, prepared);
     else if (writes)
         apply_prepared(runner, prepared);
+    if (swapped_dbs != 0)
+        cake__swap_store_state(runner, swapped_dbs, prepared->version);
     cake__raw_delete(&runner->context.txn, cake__record_name(CAKE__PREPARED_RECORDS, envelope->id, &name));
     if (writes && runner->context.txn.err == 0) {
         cake__commit_as_of(runner, prepared->version);
@@ -184,7 +189,8 @@ bool cake__serve_finish(cake__runner_t *runner)
     if (moves && cake__shard_state_end_unit(runner)) {
         cake__outflow_end(shard_state);
         cake__sweep_restart(shard_state, 1u << prepared->db);
-    } else if (!moves && cake__runner_end_unit(runner) != 0) {
+    } else if (!moves &&
+               (swapped_dbs != 0 ? cake__swap_end_unit(runner, swapped_dbs) : cake__runner_end_unit(runner)) != 0) {
         (void)cake__refuse(runner, CAKE__REFUSED_FAILED);
     }
     cake__shard_state_update_locks(runner, envelope->id);

@@ -143,14 +143,17 @@ static bool run_call(cake__runner_t *runner, const cake__remote_call_t *call, ca
     cake__key_read_t watch;
     runner->direct.db = runner->session.state.db = call->db;
     cake__direct_begin_command(&runner->direct);
-    if (call->kind != CAKE__REMOTE_DATABASE)
+    if (!cake__is_for_all_shards(call))
         (void)cake__direct_peek(txn, call->key);
-    if (!runner->context.dbs[call->db].exists)
+    if (!runner->context.dbs[call->db].exists ||
+        (call->kind == CAKE__REMOTE_SWAP && !runner->context.dbs[cake__swapped_db(call)].exists))
         cake__txn_refuse(txn, "a database is not consistent on the leader of a shard; nothing was written");
     else if (call->kind == CAKE__REMOTE_COMMAND)
         return run_command(runner, call->args, result);
     else if (call->kind == CAKE__REMOTE_DATABASE)
         run_on_database(runner, call->args, result);
+    else if (call->kind == CAKE__REMOTE_SWAP)
+        cake__swap_apply(runner, call->db, cake__swapped_db(call));
     else if (call->kind == CAKE__REMOTE_WRITE)
         apply_write(runner, call, result);
     else if (runner->shard_state.invocation.envelope.verb == CAKE__VERB_VALIDATE)
@@ -161,7 +164,7 @@ static bool run_call(cake__runner_t *runner, const cake__remote_call_t *call, ca
         cake__put_u8(result, cake__runner_is_watch_broken(runner, &watch));
     else
         cake__txn_fail(txn, CAKE_EPARSE);
-    return call->kind == CAKE__REMOTE_DATABASE || call->kind == CAKE__REMOTE_WRITE;
+    return cake__is_for_all_shards(call) || call->kind == CAKE__REMOTE_WRITE;
 }
 
 /* A script that has begun to write on the host must not fail halfway, so a full shard rejects all calls or none. */

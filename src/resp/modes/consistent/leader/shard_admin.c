@@ -26,7 +26,8 @@ static cake__shard_report_t describe_shard(const cake__runner_t *runner)
         .loss_ms = shard_state->stored.loss_ms,
         .loss_buckets = shard_state->stored.loss_buckets,
         .is_unsettled = shard_state->unsettled_ms != 0,
-        .is_sealed = shard_state->bucket_lock != NULL};
+        .is_sealed = shard_state->bucket_lock != NULL || cake__shard_state_is_swapping(shard_state),
+        .is_swapping = cake__shard_state_is_swapping(shard_state)};
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
         report.keys[db] = dataset->dbs[db]->objects.count;
     if (!cake__list_is_empty(&shard_state->prepared))
@@ -128,7 +129,7 @@ bool cake__serve_reconcile(cake__runner_t *runner)
     cake__bucket_maps_t others = {.alloc = runner->context.alloc};
     const int err = cake__bucket_maps_merge(&others, envelope->data);
     const map_change_t change = compare_maps(shard_state, &others, (envelope->flags & CAKE__KEEPS_LOSSES) != 0);
-    if (err != 0 || shard_state->bucket_lock != NULL ||
+    if (err != 0 || shard_state->bucket_lock != NULL || cake__shard_state_is_swapping(shard_state) ||
         (change.lost > 0 && (shard_state->stored.foreign_dbs != 0 || shard_state->stored.is_retired))) {
         (void)cake__refuse(runner, CAKE__REFUSED_LOCKED);
     } else if (change.has_news) {
@@ -226,6 +227,8 @@ bool cake__serve_settle(cake__runner_t *runner)
     cake__bucket_maps_t others = {.alloc = plan.alloc};
     if (shard_state->unsettled_ms == 0 || envelope->unsettled_ms != shard_state->unsettled_ms)
         return cake__decline(runner, CAKE__REFUSED_CHANGED);
+    if (cake__shard_state_is_swapping(shard_state))
+        return cake__decline(runner, CAKE__REFUSED_LOCKED);
     if (cake__plan_decode(cake__get_string(&reader, SIZE_MAX), &plan) != 0 || reader.err != 0 ||
         cake__bucket_maps_merge(&others, cake__get_rest(&reader)) != 0) {
         (void)cake__refuse(runner, CAKE__REFUSED_FAILED);

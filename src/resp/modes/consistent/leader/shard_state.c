@@ -180,7 +180,7 @@ void cake__shard_state_raise_commit_versions(cake__shard_state_t *shard_state)
 
 /* ---- Loading ----------------------------------------------------------------------------------------------------- */
 
-static void read_records(cake__runner_t *runner)
+void cake__shard_state_read_records(cake__runner_t *runner)
 {
     cake__shard_state_t *shard_state = &runner->shard_state;
     const cake__dataset_t *dataset = runner->direct.dataset;
@@ -214,7 +214,7 @@ bool cake__shard_state_end_unit(cake__runner_t *runner)
 {
     if (cake__runner_end_unit(runner) != 0)
         return cake__refuse(runner, CAKE__REFUSED_FAILED);
-    read_records(runner);
+    cake__shard_state_read_records(runner);
     return true;
 }
 
@@ -264,7 +264,7 @@ void cake__shard_state_enter(cake__runner_t *runner, uint64_t term)
     shard_state->version = shard_state->dataset->version;
     cake__shard_state_raise_commit_versions(shard_state);
     cake__expiries_reset(shard_state, runner->wall_ms);
-    read_records(runner);
+    cake__shard_state_read_records(runner);
     runner->context.txn.err = 0;
     cake__raw_scan(&runner->context.txn, &(cake__range_t){.prefix = cake__slice_str(CAKE__PREPARED_RECORDS)},
                    load_prepared, runner);

@@ -7,7 +7,7 @@
  *   shard_dispatch.c   running an envelope               catalog.c       the shared scripts, functions and settings
  *   bucket_sizes.c     the sizes of the buckets          host.h          units that use the keys of other shards
  *   shared_time.c      one time for all shards           reservations.h  keeping transactions from starving
- *   transfer.h         renaming a large value in pieces
+ *   transfer.h         renaming a large value in pieces  swapping.c      SWAPDB
  *
  * These records of the hidden database are the durable state:
  *
@@ -28,6 +28,7 @@
 #include "resp/commands/call.h"
 #include "resp/modes/consistent/formats/envelope.h"
 #include "resp/modes/consistent/formats/plan.h"
+#include "resp/modes/consistent/formats/swaps.h"
 #include "resp/modes/consistent/leader/host.h"
 #include "resp/modes/consistent/leader/reservations.h"
 #include "resp/modes/consistent/leader/transfer.h"
@@ -59,7 +60,10 @@ typedef struct cake__prepared {
     uint64_t version; /* The changed keys will get this version. */
     uint64_t patience_ms;
     unsigned db; /* A move gives these buckets of this database this epoch. */
-    uint32_t epoch;
+    union {
+        uint32_t epoch;
+        uint32_t swapped_dbs; /* A transaction with the lock of the shard exchanges these databases. */
+    };
     cake__bucket_set_t buckets;
     cake_slice_t keys; /* Each locked key is a u8 database and a string. The bytes follow the struct. */
     bool has_effects;
@@ -141,6 +145,7 @@ typedef struct cake__invocation {
     cake_slice_t checked_key; /* The guard has last admitted this key, which lies in the item. */
     cake__buf_t keys;         /* A unit that may lock or reserve its keys has used these. */
     size_t last_key_at;
+    cake__swaps_t swaps; /* Until the unit ends, the maps and sharded_dbs follow these swaps. */
 } cake__invocation_t;
 
 typedef struct cake__shard_state {
@@ -195,6 +200,12 @@ static inline bool cake__shard_state_owns(const cake__shard_state_t *shard_state
     return cake__bucket_owner(&shard_state->maps, db, bucket) == shard_state->number;
 }
 
+/* Returns whether the shard has prepared a SWAPDB. Other shards may already know the new owners of its buckets. */
+static inline bool cake__shard_state_is_swapping(const cake__shard_state_t *shard_state)
+{
+    return shard_state->shard_lock != NULL && shard_state->shard_lock->swapped_dbs != 0;
+}
+
 static inline bool cake__move_covers(const cake__move_t *move, unsigned db, unsigned bucket)
 {
     return move->id != 0 && move->db == db && cake__bucket_set_has(&move->buckets, bucket);
@@ -237,6 +248,8 @@ cake_slice_t cake__shard_state_prepared_effects(const struct cake__runner *runne
 void cake__shard_state_update_locks(struct cake__runner *runner, uint64_t id);
 /* Notes that a prepared write may have changed any key in the current version of the dataset. */
 void cake__shard_state_raise_commit_versions(cake__shard_state_t *shard_state);
+/* Loads the stored state, the maps and the plan. */
+void cake__shard_state_read_records(struct cake__runner *runner);
 /* Ends a unit that may have stored the state, the maps or the plan. Returns false after a refusal. */
 bool cake__shard_state_end_unit(struct cake__runner *runner);
 
@@ -277,7 +290,7 @@ bool cake__has_expired_later(const struct cake__runner *runner, cake_slice_t key
 
 /* participant.c */
 /* The next two functions end the unit of a client with a vote. */
-void cake__participant_prepare(struct cake__runner *runner);
+void cake__participant_prepare(struct cake__runner *runner, uint32_t swapped_dbs);
 void cake__participant_decide(struct cake__runner *runner, cake_slice_t others);
 /* Commits the changes so far with a version of another time or shard. Call cake__resume_versions before the unit
  * ends. */
@@ -286,6 +299,21 @@ void cake__resume_versions(struct cake__runner *runner, uint64_t version);
 bool cake__serve_finish(struct cake__runner *runner);
 bool cake__serve_resolve(struct cake__runner *runner);
 bool cake__serve_forget(struct cake__runner *runner);
+
+/* swapping.c. Each mask `dbs` has the databases that the unit has swapped. */
+/* Replaces SWAPDB on a host. */
+void cake__swap_on_all_shards(cake__resp_call_t *call);
+/* Exchanges two databases and their maps within the unit of a client. */
+void cake__swap_apply(struct cake__runner *runner, unsigned first, unsigned second);
+/* Returns the maps to their origins, and returns the mask. */
+uint32_t cake__swap_restore_maps(cake__shard_state_t *shard_state);
+/* Returns false after a refusal if the new owners or the new version of the envelope are outdated. */
+bool cake__swap_admit(struct cake__runner *runner);
+/* A unit that applies a prepared swap calls the next two functions. The keys get at least this version. */
+void cake__swap_store_state(struct cake__runner *runner, uint32_t dbs, uint64_t version);
+int cake__swap_end_unit(struct cake__runner *runner, uint32_t dbs);
+/* Ends the unit of the decider, as cake__runner_end_unit does. */
+int cake__swap_decide(struct cake__runner *runner, uint32_t dbs);
 
 /* move_source.c */
 bool cake__serve_pull(struct cake__runner *runner);

@@ -74,7 +74,8 @@ bool cake__has_expired_later(const cake__runner_t *runner, cake_slice_t key)
     const cake__object_t *object = cake__dataset_find(runner->direct.dataset, runner->direct.db, key);
     if (object != NULL && object->kind != CAKE__KEY_HASH)
         return false;
-    const uint64_t hash = cake__key_hash(runner->direct.db, key);
+    const unsigned db = cake__swaps_origin(&runner->shard_state.invocation.swaps, runner->direct.db);
+    const uint64_t hash = cake__key_hash(db, key);
     const cake__expired_key_t slot = expiries->slots == NULL ? (cake__expired_key_t){0} : expiries->slots[hash % SLOTS];
     return is_later(runner, expiries->unknown_ms) || is_later(runner, slot.displaced_ms) ||
            (slot.hash == hash && is_later(runner, slot.expired_ms));

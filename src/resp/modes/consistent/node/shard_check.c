@@ -254,18 +254,20 @@ static int64_t find_target_db(const unit_t *unit, const words_t *words)
     return db;
 }
 
-static bool swaps_db(const words_t *words, unsigned db)
+static bool concerns_db(const unit_t *unit, const words_t *words)
 {
     int64_t first, second;
+    if (words->command->spread != SPREAD_SWAP)
+        return unit->db == unit->check->db;
     return cake__resp_integer(words->argv[1], &first) && cake__resp_integer(words->argv[2], &second) &&
-           (first == db || second == db);
+           (first == unit->check->db || second == unit->check->db);
 }
 
 /* Outside a transaction or script, each shard lists or counts its keys on its own. */
 static void use_data(unit_t *unit, const words_t *words, cake__nesting_t nesting)
 {
     const cake__command_t *command = words->command;
-    const bool is_observed = unit->db == unit->check->db || command->role == ROLE_FLUSHALL;
+    const bool is_observed = concerns_db(unit, words) || command->role == ROLE_FLUSHALL;
     const int64_t target_db = find_target_db(unit, words);
     const char *reason = nesting == CAKE__IN_SCRIPT ? UNDECLARED_KEY : SEVERAL_SLOTS;
     unit->is_involved |= is_observed;
@@ -275,22 +277,16 @@ static void use_data(unit_t *unit, const words_t *words, cake__nesting_t nesting
         use_key(unit, target_db, words->argv[1], reason);
     if (is_observed && has_foreign_pattern(words))
         note_reason(unit, SORT_PATTERN, false);
-    if (is_observed && command->spread >= SPREAD_FLUSH && command->spread != SPREAD_SWAP &&
-        (command->spread == SPREAD_FLUSH || nesting != CAKE__AT_TOP_LEVEL))
+    if (is_observed && command->spread >= SPREAD_FLUSH &&
+        (command->spread == SPREAD_FLUSH || command->spread == SPREAD_SWAP || nesting != CAKE__AT_TOP_LEVEL))
         note_reason(unit, ALL_SHARDS, true);
 }
 
-/* While a node is too old for commands across shards, most commands on several slots are also rejected. */
-static const char *find_rejection(unit_t *unit, const words_t *words, cake__nesting_t nesting)
+/* While a node is too old for commands across shards, SWAPDB and most commands on several slots are rejected. */
+static const char *find_rejection(const unit_t *unit, const words_t *words, cake__nesting_t nesting)
 {
-    if (words->command->spread == SPREAD_SWAP) {
-        if (!swaps_db(words, unit->check->db))
-            return NULL;
-        unit->is_involved = true;
-    } else if (unit->db != unit->check->db ||
-               cake__store_understands(unit->context->store, CAKE__FEATURE_CROSS_SHARD)) {
+    if (!concerns_db(unit, words) || cake__store_understands(unit->context->store, CAKE__FEATURE_CROSS_SHARD))
         return NULL;
-    }
     return cake__sharding_rejection(words->command, words->argv, words->argc, nesting);
 }
 

@@ -176,7 +176,7 @@ static cake__reader_t read_calls(const cake__hosting_t *hosting)
 static bool is_avoided(const cake__hosting_t *hosting, const cake__remote_call_t *call, uint16_t owner)
 {
     return hosting->avoidances > 1 ||
-           (hosting->avoidances == 1 && (owner == hosting->avoided || call->kind == CAKE__REMOTE_DATABASE));
+           (hosting->avoidances == 1 && (owner == hosting->avoided || cake__is_for_all_shards(call)));
 }
 
 /* Adds the parts, and records the owner of each call in the trail. The calls end before a guess that is avoided. */
@@ -185,12 +185,14 @@ static void find_owners(cake__routing_t *route)
     cake__hosting_t *hosting = &route->hosting;
     cake__host_report_t *report = &hosting->report;
     cake__reader_t calls = read_calls(hosting);
+    cake__swaps_t swaps = {0};
     uint32_t covered_dbs = 0;
     size_t len = 0;
     for (cake__remote_call_t call; cake__remote_call_read(&calls, &call);
          len = report->calls.len - cake__reader_left(&calls)) {
-        const bool is_global = call.kind == CAKE__REMOTE_DATABASE;
-        const uint16_t owner = is_global ? CAKE__HOME : cake__route_owner(route, call.db, call.key);
+        const bool is_global = cake__is_for_all_shards(&call);
+        const unsigned db = cake__swaps_origin(&swaps, call.db);
+        const uint16_t owner = is_global ? CAKE__HOME : cake__route_owner(route, db, call.key);
         if (len >= report->certain_len && is_avoided(hosting, &call, owner)) {
             report->calls.len = len;
             report->is_doubtful = true;
@@ -201,11 +203,19 @@ static void find_owners(cake__routing_t *route)
             covered_dbs |= 1u << call.db | (call.key.len > 0 ? atomic_load(&route->consistent->sharding.dbs) : 0);
         if (!is_global || call.key.len > 0)
             (void)cake__route_part(route, owner);
-        if (!is_global && owner == hosting->host)
+        if (call.kind == CAKE__REMOTE_SWAP)
+            cake__swaps_add(&swaps, call.db, cake__swapped_db(&call));
+        if (!is_global && owner == hosting->host) {
             hosting->misplaced = call;
+            hosting->misplaced.db = db;
+        }
     }
     route->err = route->err != 0 ? route->err : calls.err;
+    covered_dbs |= swaps.dbs;
     hosting->locks_shards = covered_dbs != 0;
+    hosting->swaps = swaps.dbs != 0;
+    if (hosting->swaps)
+        cake__route_swap_owners(route, &swaps);
     if (covered_dbs != 0)
         cake__route_cover(route, covered_dbs);
 }
@@ -225,7 +235,7 @@ static void divide_calls(cake__routing_t *route)
     for (cake__remote_call_t call; route->err == 0 && route->trail.err == 0 && cake__remote_call_read(&calls, &call);) {
         const uint16_t owner = cake__get_u16(&owners);
         const bool is_guess = report->calls.len - cake__reader_left(&calls) > report->certain_len;
-        if (call.kind != CAKE__REMOTE_DATABASE) {
+        if (!cake__is_for_all_shards(&call)) {
             add_call(cake__route_part(route, owner), &call, is_guess);
             continue;
         }
@@ -252,7 +262,7 @@ static void write_transcript(cake__routing_t *route)
     for (cake__remote_call_t call; cake__remote_call_read(&calls, &call);) {
         const uint16_t owner = cake__get_u16(&owners);
         cake__put_string(transcript, call.bytes);
-        if (call.kind != CAKE__REMOTE_DATABASE) {
+        if (!cake__is_for_all_shards(&call)) {
             cake__put_string(transcript, cake__get_string(&cake__route_part(route, owner)->replies, SIZE_MAX));
             continue;
         }
@@ -332,6 +342,8 @@ static void send_calls(cake__routing_t *route)
     hosting->is_prepared = is_worth_preparing(hosting);
     if (hosting->is_prepared)
         cake__coordinator_begin_commit(route);
+    if (hosting->is_prepared && hosting->swaps)
+        cake__route_announce_swap(route);
     route->step = end_calls;
     CAKE__PARTS_FOR_EACH(part, route)
     {

@@ -157,11 +157,20 @@ bool cake__route_queue(cake__routing_t *route, uint64_t key_hash)
 static void free_route(cake__routing_t *route)
 {
     const cake_alloc_t *alloc = route->consistent->alloc;
-    cake__buf_t *const buffers[] = {&route->bytes,           &route->outcome,       &route->reply,
-                                    &route->trace,           &route->gaps,          &route->trail,
-                                    &route->scripts,         &route->slots,         &route->uses,
-                                    &route->hosting.scripts, &route->hosting.bytes, &route->hosting.transcript,
-                                    &route->hosting.reserved};
+    cake__buf_t *const buffers[] = {&route->bytes,
+                                    &route->outcome,
+                                    &route->reply,
+                                    &route->trace,
+                                    &route->gaps,
+                                    &route->trail,
+                                    &route->scripts,
+                                    &route->slots,
+                                    &route->uses,
+                                    &route->hosting.scripts,
+                                    &route->hosting.bytes,
+                                    &route->hosting.transcript,
+                                    &route->hosting.reserved,
+                                    &route->hosting.new_owners};
     route->consistent->store->env->ops->timer_cancel(route->consistent->store->env, &route->timer);
     cake__list_remove(&route->link);
     cake__route_clear_parts(route);
@@ -485,7 +494,7 @@ cake__routing_t *cake__route_new(cake__consistent_t *consistent, const cake__ite
     route->bytes.alloc = route->outcome.alloc = route->reply.alloc = route->trace.alloc = route->gaps.alloc = alloc;
     route->trail.alloc = route->scripts.alloc = route->request.alloc = route->maps.alloc = alloc;
     route->slots.alloc = route->uses.alloc = route->hosting.scripts.alloc = route->hosting.bytes.alloc = alloc;
-    route->hosting.transcript.alloc = route->hosting.reserved.alloc = alloc;
+    route->hosting.transcript.alloc = route->hosting.reserved.alloc = route->hosting.new_owners.alloc = alloc;
     route->knows_hosts = cake__store_understands(consistent->store, CAKE__FEATURE_CROSS_SHARD);
     route->may_cross = route->knows_hosts && !item->has_one_db;
     init_part(&route->spare, route, CAKE__HOME);

@@ -3,6 +3,7 @@
 #define CAKE_RESP_MODES_CONSISTENT_ROUTING_ROUTE_PARTS_H
 
 #include "resp/commands/slots.h"
+#include "resp/modes/consistent/formats/swaps.h"
 #include "resp/modes/consistent/formats/transcript.h"
 #include "resp/modes/consistent/routing/route.h"
 
@@ -51,7 +52,9 @@ typedef struct cake__hosting {
     cake__host_report_t report;    /* The latest report points into `bytes`. */
     cake__remote_call_t misplaced; /* This node's map assigns this call to the host, unless the call has no bytes. */
     bool locks_shards;             /* One of the calls covers a database. */
-    bool is_prepared;              /* The current round prepares, and does not just probe. */
+    bool swaps;                    /* One of the calls swaps two databases, and thereby causes new_owners. */
+    cake__buf_t new_owners;
+    bool is_prepared; /* The current round prepares, and does not just probe. */
     cake__buf_t transcript;
     cake__buf_t reserved; /* These u16 shards may hold reservations of the route. */
     uint64_t reserved_ms;
@@ -243,7 +246,12 @@ void cake__transfer_stream(cake__routing_t *route);
 /* Tells the shards to drop what is left of the route's transfer, if it has one. */
 void cake__transfer_end(cake__routing_t *route);
 
-/* split_database.c. Adds a part for each owner of the databases, with its buckets in the envelope. */
+/* split_database.c */
+/* Adds a part for each owner of the databases, with its buckets in the envelope. */
 void cake__route_cover(cake__routing_t *route, uint32_t dbs);
+/* Computes hosting.new_owners from the same maps. */
+void cake__route_swap_owners(cake__routing_t *route, const cake__swaps_t *swaps);
+/* Adds those owners and a new version to the envelopes of all parts, which are about to vote. */
+void cake__route_announce_swap(cake__routing_t *route);
 
 #endif

@@ -57,7 +57,7 @@ static bool needs_host(cake__routing_t *route, const cake__command_t *command, u
         return true;
     }
     if (command->spread >= SPREAD_MOVE || (command->spread == SPREAD_COPY && request->argc > 4))
-        return command->spread != SPREAD_SWAP;
+        return true;
     for (size_t at = first_key;
          at != 0 && (at = cake__command_next_key(command, request->argv, request->argc, at)) != 0;) {
         if (cake__route_owner(route, db, request->argv[at]) != cake__route_owner(route, db, request->argv[first_key]))

@@ -7,6 +7,9 @@
 #include "resp/modes/consistent/routing/route_parts.h"
 #include "store/frontend.h"
 
+#define VERSION_MARGIN   UINT64_C(1024)
+#define MARGIN_DOUBLINGS 10u
+
 void cake__route_cover(cake__routing_t *route, uint32_t dbs)
 {
     const cake__bucket_maps_t *maps = cake__route_maps(route);
@@ -89,6 +92,50 @@ static void merge_database(cake__routing_t *route, const cake__route_part_t *vet
 }
 
 const cake__splitter_t cake__database_splitter = {.divide = divide_database, .merge = merge_database};
+
+/* ---- Swaps ------------------------------------------------------------------------------------------------------- */
+
+void cake__route_swap_owners(cake__routing_t *route, const cake__swaps_t *swaps)
+{
+    const cake__bucket_maps_t *maps = cake__route_maps(route);
+    cake__buf_t *out = &route->hosting.new_owners;
+    cake__buf_clear(out);
+    for (unsigned db = 0; swaps->dbs >> db != 0; db++) {
+        cake__bucket_map_t changes = {{0}};
+        bool has_changes = false;
+        for (unsigned bucket = 0; bucket < CAKE__BUCKETS; bucket++) {
+            const uint16_t owner = cake__bucket_owner(maps, cake__swaps_origin(swaps, db), bucket);
+            if (owner == cake__bucket_owner(maps, db, bucket))
+                continue;
+            changes.owners[bucket] = owner;
+            changes.epochs[bucket] = cake__bucket_epoch(maps, db, bucket) + 1;
+            route->err = changes.epochs[bucket] == 0 ? CAKE_ETOOBIG : route->err;
+            has_changes = true;
+        }
+        if (has_changes)
+            cake__bucket_map_encode(&changes, db, out);
+    }
+    route->err = route->err != 0 ? route->err : out->err;
+}
+
+/* A watch may have its version from any of the shards, so the new version has to exceed them all. A shard that has
+ * reached it meanwhile refuses the vote, and the next attempt has a wider margin. */
+void cake__route_announce_swap(cake__routing_t *route)
+{
+    uint64_t version = 0;
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        const cake__shard_t *shard = cake__shards_find(route->consistent, part->shard);
+        version = cake__max_u64(version, shard == NULL ? 0 : shard->version);
+    }
+    version += VERSION_MARGIN << cake__min_u64(route->attempts, MARGIN_DOUBLINGS);
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        part->envelope.flags |= CAKE__SWAPS;
+        part->envelope.new_version = version;
+        part->envelope.new_owners = cake__buf_slice(&route->hosting.new_owners);
+    }
+}
 
 /* ---- The items of a node ----------------------------------------------------------------------------------------- */
 

@@ -63,7 +63,8 @@ void cake__holdings_note_size(cake__shard_t *shard, const cake__shard_report_t *
         shard->holdings.keys += (sharded_dbs >> db & 1) != 0 ? report->keys[db] : 0;
 }
 
-/* A survey may be older than a move that this node has just learned of. Only a later survey proves a loss. */
+/* A survey may be older than a move that this node has just learned of. Only a later survey proves a loss, and only
+ * if the shard is not about to gain buckets in a swap. */
 bool cake__holdings_note_survey(cake__shard_t *shard, cake_slice_t maps)
 {
     const cake__sharding_t *sharding = &shard->consistent->sharding;
@@ -75,7 +76,8 @@ bool cake__holdings_note_survey(cake__shard_t *shard, cake_slice_t maps)
         for (unsigned bucket = 0; sharding->maps.dbs[db] != NULL && bucket < CAKE__BUCKETS; bucket++)
             lacked += cake__shard_lacks(shard, db, bucket);
     }
-    if (holdings->claimed_ns != 0 && (lacked == 0 || holdings->claimed_ns > sharding->learned_ns))
+    if (holdings->claimed_ns != 0 &&
+        (lacked == 0 || (holdings->claimed_ns > sharding->learned_ns && !shard->report.is_swapping)))
         holdings->lost_buckets = lacked;
     shard->report.lost_buckets = holdings->lost_buckets;
     if (lacked == 0)

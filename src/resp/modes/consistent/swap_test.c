@@ -1,0 +1,206 @@
+/* These tests swap the sharded database 0 with the unsharded database 1, so that every bucket changes its owner. Node 1
+ * has the client. */
+#include "resp/modes/consistent/control/control.h"
+#include "resp/modes/consistent/routes_test.h"
+#include "resp/modes/consistent/routing/route_parts.h"
+#include "types/dataset/snapshot.h"
+
+typedef struct {
+    site_t site;
+    test_key_t near, far; /* In database 0, these keys start on the shards of the nodes 2 and 3. */
+} fixture_t;
+
+static void pause_moves(site_t *site, bool is_paused)
+{
+    const cake__envelope_t envelope = {CAKE__VERB_PAUSE, .is_paused = is_paused};
+    (void)call_shard(site, &consistent_of(site, 1)->home, envelope, "");
+}
+
+/* The script gets the two keys in ARGV, and declares the first one. It may call R for redis.call. */
+static test_pipeline_t *start_script(const fixture_t *fixture, const char *script)
+{
+    test_pipeline_t *pipeline = new_pipeline(&fixture->site);
+    queue_command(pipeline, "EVAL \"local R,near,far=redis.call,unpack(ARGV) %s\" 1 %s %s %s", script,
+                  fixture->near.text, fixture->near.text, fixture->far.text);
+    start_pipeline(pipeline);
+    return pipeline;
+}
+
+static void assert_script(fixture_t *fixture, const char *script, const char *reply)
+{
+    assert_replies(&fixture->site, start_script(fixture, script), reply);
+}
+
+static void assert_values(fixture_t *fixture, const char *values)
+{
+    assert_script(fixture, "local a=R('MGET',near,far) R('SELECT',1) return {a,R('MGET',near,far)}", values);
+}
+
+static void open_fixture(fixture_t *fixture)
+{
+    site_t *site = &fixture->site;
+    *site = (site_t){.is_sharded = true, .has_second_db = true};
+    open_site(site);
+    wait_ms(&site->test, 15000);
+    pause_moves(site, true);
+    fixture->near = key_on(site, 2, 0);
+    fixture->far = key_on(site, 3, 1);
+    assert_script(fixture, "R('MSET',near,'a',far,'b') R('SELECT',1) return R('MSET',near,'c',far,'d')", "+OK;");
+    wait_ms(&site->test, 100);
+}
+
+static cake__shard_state_t *state_on(const fixture_t *fixture, int id)
+{
+    return &shard_led_by(&fixture->site, id, id)->runner->shard_state;
+}
+
+static test_pipeline_t *start_swap(const fixture_t *fixture)
+{
+    test_pipeline_t *pipeline = new_pipeline(&fixture->site);
+    queue_command(pipeline, "SWAPDB 0 1");
+    start_pipeline(pipeline);
+    return pipeline;
+}
+
+static void the_buckets_return_to_their_places_after_a_swap(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    assert_replies(&fixture.site, start_swap(&fixture), "+OK;");
+    assert_values(&fixture, "*2*2$1c$1d*2$1a$1b;");
+    assert_true(cake__shard_state_owns(state_on(&fixture, 3), 1, cake__bucket_of(S(fixture.far.text))));
+    pause_moves(&fixture.site, false);
+    wait_ms(&fixture.site.test, 30000);
+    assert_int_equal(consistent_of(&fixture.site, 2)->sharding.dbs, 1);
+    assert_int_equal(dataset_on(&fixture.site, 1)->dbs[0]->objects.count, 0);
+    assert_values(&fixture, "*2*2$1c$1d*2$1a$1b;");
+    test_close(&fixture.site.test);
+}
+
+static void later_commands_of_the_unit_see_the_swap(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    assert_script(&fixture,
+                  "R('SET','new','') R('SWAPDB',0,1) local n=R('DBSIZE') R('SELECT',1) return {n,R('DBSIZE')}",
+                  "*2:2:3;");
+    assert_script(&fixture, "R('SWAPDB',1,0) R('APPEND',near,'x') R('RENAME',near,far) return #R('KEYS','*')", ":2;");
+    assert_values(&fixture, "*2*2$-1$2ax*2$1c$1d;");
+    assert_script(&fixture, "R('SWAPDB',0,1) R('MOVE',near,1) R('SWAPDB',0,1) return R('SWAPDB',1,1)", "+OK;");
+    assert_values(&fixture, "*2*2$1c$2ax*2$-1$1d;");
+    test_close(&fixture.site.test);
+}
+
+static void a_failed_swap_changes_nothing(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    assert_script(&fixture, "R('SWAPDB',0,1) R('DEL',near,far) string.rep('x',1e9)",
+                  "-ERR the script exceeded the memory limi;");
+    assert_script(&fixture, "redis.pcall('SWAPDB',0,99) return R('APPEND',far,'x')", ":2;");
+    assert_values(&fixture, "*2*2$1a$2bx*2$1c$1d;");
+    test_close(&fixture.site.test);
+}
+
+/* Otherwise, a watch with a version of the former owner could miss the swap. The node has an old version of node 3. */
+static void swapped_keys_are_newer_than_all_shards_were(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    cake__shard_t *busy = shard_led_by(&fixture.site, 3, 3);
+    char command[32];
+    (void)snprintf(command, sizeof command, "SET %s b\r\n", fixture.far.text);
+    for (unsigned i = 0; i < 5000; i++)
+        (void)call_shard(&fixture.site, busy, (cake__envelope_t){CAKE__VERB_RUN}, command);
+    const uint64_t version = state_on(&fixture, 3)->version;
+    assert_replies(&fixture.site, start_swap(&fixture), "+OK;");
+    wait_ms(&fixture.site.test, 100);
+    CAKE__SHARDS_FOR_EACH(shard, &consistent_of(&fixture.site, 1)->sharding)
+    assert_true(((const cake__dataset_t *)cake__executor_state(&shard->executor))->dbs[0]->version > version);
+    assert_true(state_on(&fixture, 2)->stored.arrival_version > version);
+    test_close(&fixture.site.test);
+}
+
+static void survey(void *shard)
+{
+    cake__shard_survey(shard, NULL);
+}
+
+/* The planner can learn the new owners from the decider, before the other shards have applied the swap. */
+static void a_prepared_shard_neither_deletes_nor_lacks_buckets(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    move_nodes_apart(&fixture.site);
+    test_pipeline_t *pipeline = start_script(&fixture, "R('GET',near) return R('SWAPDB',0,1)");
+    while (!cake__shard_state_is_swapping(state_on(&fixture, 3)))
+        wait_ms(&fixture.site.test, 1);
+    cake__shard_t *shard = shard_led_by(&fixture.site, 3, 3);
+    const cake_slice_t owners = cake__buf_slice(&pipeline->route->hosting.new_owners);
+    cake_post_t post = {.fn = survey, .arg = shard};
+    cake__shards_learn_maps(shard->consistent, owners);
+    wait_ms(&fixture.site.test, 1);
+    shard->consistent->store->env->ops->post(shard->consistent->store->env, &post);
+    const cake__envelope_t reconcile = {CAKE__VERB_RECONCILE, CAKE__KEEPS_LOSSES, .data = owners};
+    assert_int_equal(call_shard(&fixture.site, shard, reconcile, "").refusal, CAKE__REFUSED_LOCKED);
+    assert_true(shard->report.is_swapping);
+    assert_int_equal(shard->report.lost_buckets, 0);
+    assert_replies(&fixture.site, pipeline, "+OK;");
+    assert_values(&fixture, "*2*2$1c$1d*2$1a$1b;");
+    test_close(&fixture.site.test);
+}
+
+/* The home group has begun to stage keys for database 0, which are in database 1 after the swap. */
+static void a_swap_ends_a_move(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    cake__shard_t *home = &consistent_of(&fixture.site, 1)->home, *source = shard_led_by(&fixture.site, 3, 1);
+    const cake__bucket_set_t buckets = cake__buckets_of(&home->consistent->sharding.maps, 0, source->number);
+    cake__envelope_t move = {CAKE__VERB_OPEN, .id = 1, .dbs = 1, .sets = cake__slice(&buckets, sizeof buckets)};
+    cake__buf_t block = {.alloc = &cake__libc_alloc}, scratch = block;
+    const cake__dataset_t *dataset = state_on(&fixture, 3)->dataset;
+    cake__dataset_save_key(dataset, 0, cake__dataset_find(dataset, 0, S(fixture.far.text)), &scratch, &block);
+    assert_int_equal(call_shard(&fixture.site, home, move, "").refusal, CAKE__ACCEPTED);
+    move.verb = CAKE__VERB_STAGE;
+    move.data = cake__buf_slice(&block);
+    assert_int_equal(call_shard(&fixture.site, home, move, "").refusal, CAKE__ACCEPTED);
+    assert_replies(&fixture.site, start_swap(&fixture), "+OK;");
+    assert_int_equal(call_shard(&fixture.site, home, move, "").refusal, CAKE__REFUSED_CHANGED);
+    wait_ms(&fixture.site.test, 1000);
+    assert_int_equal(dataset_on(&fixture.site, 1)->dbs[1]->objects.count, 0);
+    assert_values(&fixture, "*2*2$1c$1d*2$1a$1b;");
+    cake__buf_free(&block);
+    cake__buf_free(&scratch);
+    test_close(&fixture.site.test);
+}
+
+/* The buckets have their old owners again, so only their epochs show that the maps of node 1 are outdated. */
+static void a_swap_with_outdated_epochs_starts_again(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    for (unsigned i = 0; i < 2; i++)
+        assert_replies(&fixture.site, start_swap(&fixture), "+OK;");
+    wait_ms(&fixture.site.test, 3000);
+    for (unsigned bucket = 0; bucket < CAKE__BUCKETS; bucket++)
+        consistent_of(&fixture.site, 1)->sharding.maps.dbs[0]->epochs[bucket] -= 2;
+    assert_replies(&fixture.site, start_swap(&fixture), "+OK;");
+    assert_values(&fixture, "*2*2$1c$1d*2$1a$1b;");
+    test_close(&fixture.site.test);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(the_buckets_return_to_their_places_after_a_swap),
+        cmocka_unit_test(later_commands_of_the_unit_see_the_swap),
+        cmocka_unit_test(a_failed_swap_changes_nothing),
+        cmocka_unit_test(swapped_keys_are_newer_than_all_shards_were),
+        cmocka_unit_test(a_prepared_shard_neither_deletes_nor_lacks_buckets),
+        cmocka_unit_test(a_swap_ends_a_move),
+        cmocka_unit_test(a_swap_with_outdated_epochs_starts_again),
+    };
+    cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
