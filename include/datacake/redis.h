@@ -250,6 +250,18 @@ typedef struct {
     /* This histogram has the time from the arrival of each command until its reply was ready to be sent. The time
      * includes commits and replication. Commands that have blocked, such as BLPOP on an empty list, are left out. */
     cake_histogram_t command_duration;
+    /* This node has coordinated this many commands, scripts and transactions across shards, including those that have
+     * failed. Pipelined commands that share a commit count as one. */
+    uint64_t cross_shard_transactions;
+    /* Those transactions have needed this many rounds of calls from their host shard to other shards. */
+    uint64_t cross_shard_rounds;
+    /* Those transactions have waited and tried again this often, because of a lock, a move or a missing leader. */
+    uint64_t cross_shard_retries;
+    /* The shards that this node leads keep this many keys free for waiting or running transactions. This member and the
+     * next one omit a shard while it runs a long command. */
+    uint64_t reserved_keys;
+    /* Those shards have received a part of this many large values from RENAME, COPY or MOVE. */
+    uint64_t staged_keys;
 } cake_redis_stats_t;
 
 /* This macro initializes a cake_redis_stats_t. */

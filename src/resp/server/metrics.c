@@ -26,6 +26,16 @@ static void add_lookups(cake_redis_stats_t *stats, const cake__statistics_t *sta
     stats->keyspace_misses += cake__stat_read(&statistics->keyspace_misses);
 }
 
+static void add_pending_keys(cake_redis_stats_t *stats, const cake__shard_state_t *shard_state)
+{
+    if (shard_state == NULL)
+        return;
+    stats->reserved_keys += shard_state->reservations.by_key.count;
+    cake__order_walk_t walk = cake__staged_walk(shard_state->dataset);
+    while (cake__staged_next(shard_state->dataset, &walk) != NULL)
+        stats->staged_keys++;
+}
+
 /* A node has replicas of only some shards, so it uses the reports in the plan. As in INFO, the size is that of the
  * fullest shard, scaled to the whole of maxmemory. */
 static void add_consistent_dbs(cake_redis_stats_t *stats, const cake__consistent_t *consistent)
@@ -45,7 +55,11 @@ static void add_consistent_dbs(cake_redis_stats_t *stats, const cake__consistent
     {
         add_lookups(stats, &shard->runner->context.statistics);
         stats->consistent_evicted_keys += cake__stat_read(&shard->runner->status.evicted_keys);
+        add_pending_keys(stats, cake__shard_state_of(shard));
     }
+    stats->cross_shard_transactions = consistent->sharding.crossings;
+    stats->cross_shard_rounds = consistent->sharding.crossing_rounds;
+    stats->cross_shard_retries = consistent->sharding.crossing_retries;
 }
 
 static int copy_stats(void *arg)

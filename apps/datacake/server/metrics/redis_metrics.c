@@ -52,7 +52,20 @@ static void write_totals(text_t *text, const cake_redis_stats_t *stats)
          stats->consistent_evicted_keys},
         {"datacake_redis_misconfigured_databases",
          "Number of databases that this node rejects because other nodes use another mode.",
-         (uint64_t)__builtin_popcountll(stats->misconfigured_dbs)}};
+         (uint64_t)__builtin_popcountll(stats->misconfigured_dbs)},
+        {"datacake_shards_transactions_total",
+         "Commands, scripts and transactions across shards that this node has coordinated.",
+         stats->cross_shard_transactions},
+        {"datacake_shards_transaction_rounds_total",
+         "Rounds of calls to other shards that scripts and commands such as LMOVE have needed.",
+         stats->cross_shard_rounds},
+        {"datacake_shards_transaction_retries_total",
+         "Retries of transactions across shards after a lock, a move or a missing leader.", stats->cross_shard_retries},
+        {"datacake_shards_reserved_keys",
+         "Number of keys that transactions have reserved on the shards that this node leads.", stats->reserved_keys},
+        {"datacake_shards_staged_keys",
+         "Number of large values that RENAME, COPY or MOVE is sending to the shards that this node leads.",
+         stats->staged_keys}};
     for (size_t i = 0; i < sizeof rows / sizeof rows[0]; i++)
         expose_metric(text, rows[i].name, rows[i].help, (double)rows[i].value);
 }

@@ -232,8 +232,22 @@ void cake__route_resume(void *arg)
         route->caller.on_early_replies(route->caller.arg);
 }
 
+/* A pipeline makes no attempt itself, and its children count instead. Between its rounds, a host is the only part. */
+static void count_crossing(const cake__routing_t *route)
+{
+    cake__sharding_t *sharding = &route->consistent->sharding;
+    const bool is_atomic = route->isolation == CAKE__READS || route->isolation == CAKE__WRITES;
+    const bool is_divided = route->splitter != NULL && route->splitter != &cake__lock_splitter && route->count > 1;
+    if (route->hosting.rounds == 0 && !(is_atomic && is_divided))
+        return;
+    sharding->crossings++;
+    sharding->crossing_rounds += route->hosting.rounds;
+    sharding->crossing_retries += route->waits;
+}
+
 void cake__route_answer(cake__routing_t *route, int err)
 {
+    count_crossing(route);
     (void)cake__route_queue(route, 0);
     if (route->stream.id != 0)
         cake__transfer_end(route);

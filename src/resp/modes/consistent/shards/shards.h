@@ -164,6 +164,9 @@ typedef struct cake__sharding {
     cake__map_t by_number;
     cake__list_t released; /* These shards wait until no worker and no callback uses them. */
     cake__list_t routes;
+    uint64_t crossings; /* These three counters cover the answered routes that have used several shards. */
+    uint64_t crossing_rounds;
+    uint64_t crossing_retries;
 
     bool is_polling;
     cake__buf_t polled;  /* This is the latest reply to a poll. The home group does not send the same reply again. */
