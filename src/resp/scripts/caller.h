@@ -5,6 +5,9 @@
 
 #include "resp/commands/call.h"
 
+#define CAKE__SCRIPT_KILLED   "Script killed by user with SCRIPT KILL; nothing was written"
+#define CAKE__FUNCTION_KILLED "Script killed by user with FUNCTION KILL; nothing was written"
+
 typedef struct cake__scripts cake__scripts_t;
 
 typedef enum cake__script_kind { CAKE__SCRIPT_EVAL, CAKE__SCRIPT_FUNCTION } cake__script_kind_t;

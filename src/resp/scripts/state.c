@@ -55,8 +55,7 @@ static void note_problem(cake__scripts_t *scripts, const char *problem)
 
 static const char *killed_text(const cake__scripts_t *scripts)
 {
-    return scripts->kind == CAKE__SCRIPT_FUNCTION ? "Script killed by user with FUNCTION KILL; nothing was written"
-                                                  : "Script killed by user with SCRIPT KILL; nothing was written";
+    return scripts->kind == CAKE__SCRIPT_FUNCTION ? CAKE__FUNCTION_KILLED : CAKE__SCRIPT_KILLED;
 }
 
 static void note_steps(cake__scripts_t *scripts, uint64_t steps)

@@ -432,6 +432,26 @@ static void a_full_shard_rejects_the_whole_script(void **state)
     close_fixture(&fixture);
 }
 
+/* Each step of the script depends on a reply, so no run is long enough for a worker. */
+static void a_script_can_be_killed_between_its_rounds(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    const cake__consistent_t *consistent = consistent_of(&fixture.site, 1);
+    assert_script(&fixture, "for i=1,300 do R('SET',i,i+1) end return 1", ":1;");
+    move_nodes_apart(&fixture.site);
+    test_pipeline_t *pipeline = start_script(&fixture, "R('INCR',own) local k=1 while k do k=R('GET',k) end");
+    await_transcript(&fixture, pipeline);
+    assert_false(cake__routes_kill(consistent, false, "-ERR killed\r\n"));
+    while (pipeline->route->hosting.rounds < 30)
+        wait_ms(&fixture.site.test, 1);
+    assert_false(cake__routes_kill(consistent, true, "-ERR killed\r\n"));
+    assert_true(cake__routes_kill(consistent, false, "-ERR killed\r\n"));
+    finish(&fixture, pipeline, "-ERR killed;");
+    assert_script(&fixture, "return R('EXISTS',own)", ":0;");
+    close_fixture(&fixture);
+}
+
 static void an_older_node_and_the_cluster_port_keep_the_error(void **state)
 {
     static const char error[] = "-CROSSSLOT a script or SORT has used a k;";
@@ -482,6 +502,7 @@ int main(void)
         cmocka_unit_test(all_shards_use_the_same_time),
         cmocka_unit_test(a_shard_refuses_a_time_before_an_expiry_and_ignores_a_wrong_clock),
         cmocka_unit_test(a_full_shard_rejects_the_whole_script),
+        cmocka_unit_test(a_script_can_be_killed_between_its_rounds),
         cmocka_unit_test(an_older_node_and_the_cluster_port_keep_the_error),
         cmocka_unit_test(a_node_that_is_down_with_an_unknown_version_causes_no_error),
     };

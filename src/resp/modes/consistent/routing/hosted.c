@@ -166,6 +166,42 @@ static bool has_time_left(cake__routing_t *route)
     return false;
 }
 
+/* A worker may be using route->request, so the function has its own. */
+static bool runs_script(const cake__routing_t *route, bool is_function)
+{
+    cake__resp_request_t request = {.alloc = route->consistent->alloc};
+    cake_slice_t rest = route->item.body;
+    bool is_found = false;
+    for (size_t used; !is_found && rest.len > 0 &&
+                      cake__resp_read(&request, &cake__resp_widest_limits, rest, &used) == 0 && request.argc > 0;
+         rest = cake__slice((const uint8_t *)rest.data + used, rest.len - used)) {
+        const cake__command_t *command =
+            cake__command_find(&route->consistent->context->runtime.table, request.argv[0]);
+        is_found = command != NULL && cake__runs_scripts(command) && command->subcommands == NULL &&
+                   (strstr(command->name, "fcall") != NULL) == is_function;
+    }
+    cake__resp_free(&request);
+    return is_found;
+}
+
+/* Most runs of such a script are too short for a worker, so its host cannot kill it. A script that only waits for locks
+ * is not long. */
+bool cake__routes_kill(const cake__consistent_t *consistent, bool kills_functions, const char *error)
+{
+    bool has_killed = false;
+    CAKE_LIST_FOR_EACH(link, &consistent->sharding.routes)
+    {
+        cake__routing_t *route = CAKE_CONTAINER_OF(link, cake__routing_t, link);
+        cake__hosting_t *hosting = &route->hosting;
+        if (hosting->rounds - hosting->obstructed_rounds < LONG_ROUNDS || hosting->is_prepared || route->is_answered ||
+            is_bundle(route) || !runs_script(route, kills_functions))
+            continue;
+        hosting->kill_error = error;
+        has_killed = true;
+    }
+    return has_killed;
+}
+
 /* ---- The owners -------------------------------------------------------------------------------------------------- */
 
 static cake__reader_t read_calls(const cake__hosting_t *hosting)
@@ -541,6 +577,10 @@ static void run_host(cake__routing_t *route, cake__shard_verb_t verb)
     cake__hosting_t *hosting = &route->hosting;
     cake__route_part_t *host = route->decider;
     const size_t len = hosting->transcript.len;
+    if (hosting->kill_error != NULL) {
+        answer_with_error(route, cake__slice_str(hosting->kill_error));
+        return;
+    }
     route->step = end_run;
     host->item.suits_replica = false;
     host->envelope.flags |= CAKE__HOSTS;

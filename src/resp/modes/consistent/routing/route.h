@@ -78,6 +78,10 @@ int cake__shards_lock(cake__consistent_t *consistent, uint64_t patience_ms, cake
 /* Frees the lock. fn receives 0 if the lock has held without interruption, and may be called immediately. */
 void cake__shards_unlock(cake__routing_t *lock, cake__lock_fn fn, void *arg);
 
+/* Aborts the scripts, or else the functions, of this node's clients that have needed many rounds across shards, and are
+ * not about to commit. Their reply is the error, which must be static. Returns whether there was such a script. */
+bool cake__routes_kill(const cake__consistent_t *consistent, bool kills_functions, const char *error);
+
 /* Fails all routes, after the shards have been detached. */
 void cake__routes_stop(cake__consistent_t *consistent);
 

@@ -68,6 +68,7 @@ typedef struct cake__hosting {
     unsigned avoidances;     /* After one, the shard `avoided` gets no guessed calls. After two, no shard does. */
     unsigned guessing_round; /* In this round, the avoidances end. Each pause is longer, so the unit makes progress. */
     uint16_t avoided;
+    const char *kill_error; /* SCRIPT KILL or FUNCTION KILL has aborted the unit, unless the pointer is NULL. */
 } cake__hosting_t;
 
 /* A route whose value travels in pieces keeps this state across its attempts (split_transfer.c). */
