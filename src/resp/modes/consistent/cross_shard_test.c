@@ -293,6 +293,21 @@ static void a_known_script_that_begins_to_roam_still_runs(void **state)
     close_fixture(&fixture);
 }
 
+static void a_script_with_keys_in_several_slots_reports_its_undeclared_key(void **state)
+{
+    fixture_t fixture;
+    char command[128];
+    open_fixture(&fixture);
+    (void)snprintf(command, sizeof command, "EVAL \"redis.call('MGET',KEYS[1],KEYS[2],ARGV[1])\" 2 %s %s %s\r\n",
+                   fixture.far.text, fixture.other.text, key_on(&fixture.site, 3, 3).text);
+    const cake__envelope_t envelope = {CAKE__VERB_RUN, .flags = CAKE__HOSTS | CAKE__KNOWS_HOSTS};
+    const cake__shard_verdict_t verdict =
+        call_shard(&fixture.site, shard_led_by(&fixture.site, 3, 1), envelope, command);
+    assert_int_equal(verdict.script_id, CAKE__ALWAYS_ROAMS);
+    assert_int_equal(verdict.data.len, 3 * sizeof(uint16_t));
+    close_fixture(&fixture);
+}
+
 /* The shard of node 3 is the host here, and the script uses no key, so only its message can cause a call. */
 static void a_script_publishes_on_the_shard_of_its_key(void **state)
 {
@@ -495,6 +510,7 @@ int main(void)
         cmocka_unit_test(scripts_with_opposite_orders_all_finish),
         cmocka_unit_test(a_pipeline_orders_undeclared_keys),
         cmocka_unit_test(a_known_script_that_begins_to_roam_still_runs),
+        cmocka_unit_test(a_script_with_keys_in_several_slots_reports_its_undeclared_key),
         cmocka_unit_test(a_script_publishes_on_the_shard_of_its_key),
         cmocka_unit_test(woken_clients_keep_their_order),
         cmocka_unit_test(a_listing_in_a_script_waits_for_the_locks_of_its_host),

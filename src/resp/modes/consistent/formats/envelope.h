@@ -200,6 +200,9 @@ static inline uint64_t cake__key_hash(unsigned db, cake_slice_t key)
     return cake__hash_bytes(key.data, key.len) + db;
 }
 
+/* This ID stands for a command whose arguments already show that it roams, and which no node has to remember. */
+#define CAKE__ALWAYS_ROAMS UINT64_MAX
+
 /* Returns the ID of a script, from the first argument of EVAL, EVALSHA or FCALL. The ID is never 0, and its lowest bit
  * is clear, because routing/roaming.c keeps a flag there. */
 static inline uint64_t cake__script_id(cake_slice_t name)

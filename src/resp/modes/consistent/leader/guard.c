@@ -418,6 +418,8 @@ static bool begin_command(cake__resp_call_t *call)
         (void)allow_roaming(runner);
     else if (cake__runs_scripts(call->command))
         invocation->script = call->argv[1];
+    if (invocation->slot == CAKE__MANY_SLOTS && shard_state->host.is_active && invocation->verdict.script_id == 0)
+        invocation->verdict.script_id = CAKE__ALWAYS_ROAMS; /* The planner needs the undeclared keys too. */
     for (size_t at = 0; !shard_state->host.is_active && (at = cake__next_key(call, at)) != 0;) {
         if (!admits_key(call->txn, call->argv[at]))
             return false;

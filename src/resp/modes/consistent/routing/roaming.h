@@ -7,8 +7,6 @@
 
 #include "resp/modes/consistent/routing/route_parts.h"
 
-#define CAKE__ALWAYS_ROAMS UINT64_MAX
-
 /* Returns the ID of the script in route->request, CAKE__ALWAYS_ROAMS, or 0 if the command names all its keys. */
 uint64_t cake__roaming_id(const cake__routing_t *route, const cake__command_t *command);
 bool cake__may_roam(const cake__routing_t *route, uint64_t id);
