@@ -86,7 +86,7 @@ def test_a_script_fails_as_a_whole_if_a_shard_loses_its_majority(cluster: Cluste
     start_command(far.client, "EVAL", PAY, 1, victim.other_key, host.other_key)
     victim.node.kill()
     error = str(host.client.read())
-    assert error.startswith("NOREPLICAS"), error
+    assert error.startswith(f"NOREPLICAS shard {victim.number} has no reachable majority"), error
     error = str(far.client.read())  # The node cannot know whether the host has run the script.
     assert error.startswith(("NOREPLICAS", "UNCERTAIN")) and f"shard {victim.number}" in error, error
     assert host.client("EVAL", PAY, 1, host.key, far.key) == 1 == host.client("INCR", host.other_key)

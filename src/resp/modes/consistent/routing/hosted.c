@@ -90,6 +90,12 @@ static void distrust_transcript(cake__hosting_t *hosting)
         hosting->transcript.data[sizeof(uint32_t)] = false;
 }
 
+static void note_obstacle(cake__hosting_t *hosting, const cake__route_part_t *part)
+{
+    hosting->has_obstacle = true;
+    hosting->obstacle = part->shard;
+}
+
 /* A transaction that has waited long keeps its reservations, so it gathers its keys one by one. */
 static void retry(cake__routing_t *route, const cake__route_part_t *obstacle)
 {
@@ -100,6 +106,7 @@ static void retry(cake__routing_t *route, const cake__route_part_t *obstacle)
         cake__hosted_release(route, false);
     distrust_transcript(&route->hosting);
     route->hosting.obstructed_rounds = route->hosting.rounds;
+    note_obstacle(&route->hosting, obstacle);
     route->hosting.has_moved &= is_locked; /* The new host may have lost its buckets or its leader. */
     cake__coordinator_retry(route, obstacle);
 }
@@ -118,6 +125,7 @@ static bool avoids_guesses(cake__routing_t *route, const cake__route_part_t *fai
     cake__hosting_t *hosting = &route->hosting;
     if (!failed->has_guesses)
         return false;
+    note_obstacle(hosting, failed);
     hosting->avoided = failed->shard;
     hosting->avoidances++;
     hosting->guessing_round = 2 * hosting->rounds + PATIENT_ROUNDS;
@@ -152,8 +160,13 @@ static bool has_time_left(cake__routing_t *route)
     }
     if (now_ns(route) - route->start_ns < timeout_ms * CAKE_NS_PER_MS)
         return true;
-    if (rounds - route->hosting.obstructed_rounds < LONG_ROUNDS && route->hosting.bytes.len < LONG_REPORT_BYTES) {
+    const cake__shard_t *obstacle =
+        route->hosting.has_obstacle ? cake__shards_find(route->consistent, route->hosting.obstacle) : NULL;
+    if ((obstacle != NULL && !cake__shard_is_ready(obstacle)) ||
+        (rounds - route->hosting.obstructed_rounds < LONG_ROUNDS && route->hosting.bytes.len < LONG_REPORT_BYTES)) {
         cake__coordinator_fail(route, route->decider, CAKE_ENOTENOUGHNODES);
+        if (obstacle != NULL) /* The host has just responded, so the error must not name it. */
+            route->failed_shard = obstacle->number;
         return false;
     }
     char text[256];

@@ -61,7 +61,9 @@ typedef struct cake__hosting {
     uint64_t round_ns; /* The current round has begun at this time. */
     unsigned rounds;
     unsigned obstructed_rounds; /* The latest obstacle has come after this many rounds. */
-    unsigned advanced_rounds;   /* This round has had the most certain calls since then, which had longest_len bytes. */
+    bool has_obstacle;          /* The shard `obstacle` was the latest to hold the unit up or to fail its guesses. */
+    uint16_t obstacle;
+    unsigned advanced_rounds; /* This round has had the most certain calls since then, which had longest_len bytes. */
     uint64_t longest_len;
     unsigned wasted_prepares;
     unsigned conflicts;      /* So many validations have failed. */
