@@ -94,6 +94,16 @@ def test_a_script_fails_as_a_whole_if_a_shard_loses_its_majority(cluster: Cluste
     wait_for("the shard", lambda: host.client("MGET", victim.key, victim.other_key, host.key) == [None, None, b"-1"])
 
 
+def test_a_script_without_declared_keys_needs_no_home_group(cluster: Cluster) -> None:
+    shards = start_shards(cluster, "--redis-replicas=1")
+    home = shards[0].node.ask("GET", "/cluster/shards").json()["shards"][0]["leader"]
+    first, second = (shard for shard in shards if shard.node.id != home)
+    cluster.nodes[home - 1].kill()
+    wait_for("the script", lambda: first.client("EVAL", "return redis.call('MSET', ARGV[1], 1, ARGV[2], 2)", 0,
+                                                first.key, second.key) == b"OK")
+    assert second.client("MGET", first.key, second.key) == [b"1", b"2"]
+
+
 def get_metrics(node: Node, *names: str) -> list[float]:
     samples = dict(line.rsplit(" ", 1) for line in node.ask("GET", "/metrics").body.decode().splitlines())
     return [float(samples[f"datacake_shards_{name}"]) for name in names]

@@ -612,10 +612,29 @@ static void run_host(cake__routing_t *route, cake__shard_verb_t verb)
     hosting->transcript.len = len;
 }
 
+/* A script without declared keys starts on the home group, which need not own any of its keys. Returns whether the
+ * script starts again on another shard, because the home group has no leader. */
+static bool leaves_home(cake__routing_t *route)
+{
+    if (route->hosting.host != CAKE__HOME || route->changes_catalog ||
+        !cake__consistent_is_sharded(route->consistent, route->item.db) ||
+        cake__coordinator_find_leaderless(route) == NULL)
+        return false;
+    const cake__shard_t *led = cake__units_find_led(route->consistent);
+    if (led == NULL || led->number == CAKE__HOME)
+        return false;
+    route->hosting.host = led->number;
+    route->hosting.has_moved = true;
+    restart(route);
+    return true;
+}
+
 /* Each attempt takes its time from the host, whose group checks the clock of its leader. */
 void cake__hosted_start(cake__routing_t *route)
 {
     cake__hosting_t *hosting = &route->hosting;
+    if (leaves_home(route))
+        return;
     if (route->ticket == 0)
         route->ticket = cake__draw_u64(route->consistent->store->env) | 1;
     route->clock_ms = 0;
