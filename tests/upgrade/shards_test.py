@@ -155,6 +155,7 @@ def test_commands_across_slots_wait_for_the_last_upgrade(cluster):
         return [row["command"] for row in first.ask("GET", "/cluster/shards/check").json()["rejections"]]
     for node in nodes:
         wait_for("the rejection", lambda node=node: "CROSSSLOT" in str(Client(node)("SUNION", "a", "b")))
+    assert client("MULTI") == b"OK" and "version 0.4.0" in str(client("SUNION", "a", "b")) and client("DISCARD")
     assert predict_rejections() == ["sunion"]
     second.stop()
     second.program = DATACAKE

@@ -9,6 +9,9 @@
 #define CAKE__NO_SLOT    CAKE__SLOTS       /* The command has no keys. */
 #define CAKE__MANY_SLOTS (CAKE__SLOTS + 1) /* The keys are in different slots, or the command covers all slots. */
 
+/* Each CROSSSLOT error of a consistent database ends with this text. */
+#define CAKE__CROSS_SLOT_CAUSE ". This limit applies on the Cluster port, and while a node has version 0.4.0"
+
 typedef enum cake__nesting { CAKE__AT_TOP_LEVEL, CAKE__IN_TRANSACTION, CAKE__IN_SCRIPT } cake__nesting_t;
 
 /* Returns the slot of the command's keys, CAKE__NO_SLOT or CAKE__MANY_SLOTS. */

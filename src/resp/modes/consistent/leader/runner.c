@@ -4,6 +4,7 @@
 #include "resp/modes/consistent/formats/request.h"
 #include "resp/session/rights.h"
 #include "resp/commands/listing.h"
+#include "resp/commands/slots.h"
 #include "resp/session/events.h"
 #include "resp/session/multi.h"
 #include "store/frontend.h"
@@ -222,9 +223,10 @@ static void check_reply_size(cake__runner_t *runner)
 static void reply_undone(const cake__runner_t *runner, const cake__resp_call_t *call, int err)
 {
     if (runner->shard_state.invocation.has_crossed)
-        cake__reply_error(&call->reply,
-                          "CROSSSLOT a script or SORT has used a key outside the slot of its declared keys, so nothing "
-                          "was written; declare a key, and give all keys the same hash tag, as in {tag}:name");
+        cake__reply_error(
+            &call->reply,
+            "CROSSSLOT a script or SORT has used a key outside the slot of its declared keys, so nothing "
+            "was written; declare a key, and give all keys the same hash tag, as in {tag}:name" CAKE__CROSS_SLOT_CAUSE);
     else if (runner->is_split && err == CAKE_EUNAVAILABLE)
         cake__reply_error(&call->reply, "MISCONF " CAKE__SPLIT_PROBLEM);
     else if (!cake__runner_has_refused(runner))
