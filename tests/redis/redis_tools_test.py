@@ -13,6 +13,7 @@ sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
 from processes import Cluster, main, wait_for
 from support.redis_client import Client
 from support.redis_grammar import COMMANDS, STREAM_COMMANDS, generate
+from support.sharded_database import start_sharded
 
 
 def connect(cluster: Cluster) -> Client:
@@ -127,11 +128,10 @@ def run_tool(*words: object) -> subprocess.CompletedProcess[str]:
     return subprocess.run(list(map(str, words)), capture_output=True, text=True, timeout=120, check=False)
 
 
-def test_redis_cli_downloads_an_rdb_file(cluster: Cluster) -> None:
+def check_rdb_download(client: Client) -> None:
     if not shutil.which("redis-cli") or not shutil.which("redis-check-rdb"):
         print("skipped: redis-tools is not installed")
         return
-    client = connect(cluster)
     for line in ("SET text 1 EX 9999", "RPUSH list a b", "SADD set a", "ZADD zset 1.5 a", "SELECT 3", "HSET hash a 1",
                  "XADD stream 1-1 a 1", "XGROUP CREATE stream group 0", "XREADGROUP GROUP group me STREAMS stream >"):
         assert not isinstance(ask(client, line), RuntimeError), line
@@ -146,13 +146,21 @@ def test_redis_cli_downloads_an_rdb_file(cluster: Cluster) -> None:
         assert check.returncode == 0, check.stdout
         assert all(text in check.stdout for text in ("Checksum OK", " 7 keys read", " 1 expires")), check.stdout
         contents = path.read_bytes()
-        assert library.encode() in contents
+        assert contents.count(library.encode()) == 1
         for db, keys in ((0, ("text", "list", "set", "zset")), (3, ("hash", "stream", "long"))):
             assert client("SELECT", db) == b"OK"
             for key in keys:
                 dump = client("DUMP", key)  # A payload has the type, the value, and ten bytes of version and checksum.
                 assert dump[:1] + bytes([len(key)]) + key.encode() + dump[1:-10] in contents, key
         assert run_tool("redis-cli", "-p", client.port, "--functions-rdb", path).returncode != 0
+
+
+def test_redis_cli_downloads_an_rdb_file(cluster: Cluster) -> None:
+    check_rdb_download(connect(cluster))
+
+
+def test_redis_cli_downloads_sharded_and_unsharded_databases(cluster: Cluster) -> None:
+    check_rdb_download(Client(start_sharded(cluster, 3)[1]))
 
 
 def test_sync_requires_admin_rights(cluster: Cluster) -> None:

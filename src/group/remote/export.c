@@ -244,7 +244,7 @@ static int store_chunk(cake__export_fetch_t *fetch, cake_slice_t body)
     return err;
 }
 
-static int store_position(cake__export_request_t *request, cake_slice_t body)
+int cake__export_position_decode(cake_slice_t body, cake__export_request_t *request)
 {
     cake__reader_t reader = cake__reader(body.data, body.len);
     const int result = (int32_t)cake__get_u32(&reader);
@@ -255,9 +255,32 @@ static int store_position(cake__export_request_t *request, cake_slice_t body)
     return reader.err != 0 || result > 0 ? CAKE_EPARSE : result;
 }
 
+static bool wants_chunk(const cake__export_request_t *request)
+{
+    return request->step == CAKE__EXPORT_PLAIN || request->step == CAKE__EXPORT_FETCH;
+}
+
+int cake__export_call(cake_node_t *node, uint16_t leader, const cake__export_request_t *request,
+                      void (*fn)(cake_reply_t *reply, void *arg), void *arg, cake_call_t **call)
+{
+    const cake_call_options_t options = {sizeof options,
+                                         .timeout_ms = wants_chunk(request) ? CAKE__EXPORT_CALL_MS : STEP_CALL_MS};
+    cake__buf_t bytes = {.alloc = node->alloc};
+    cake_channel_t *channel;
+    if (cake_node_channel(node, leader, &channel) != 0)
+        return CAKE_ENOTENOUGHNODES;
+    cake__export_request_encode(request, &bytes);
+    const cake_slice_t body = cake__buf_slice(&bytes);
+    const int err = bytes.err != 0
+                        ? bytes.err
+                        : cake_channel_call_async(channel, CAKE__EXPORT_PATH, &body, 1, &options, fn, arg, call);
+    cake__buf_free(&bytes);
+    return err;
+}
+
 int cake__export_advance(cake__export_fetch_t *fetch)
 {
-    const bool is_chunk = fetch->request.step == CAKE__EXPORT_PLAIN || fetch->request.step == CAKE__EXPORT_FETCH;
+    const bool is_chunk = wants_chunk(&fetch->request);
     cake__buf_t request = {.alloc = fetch->disk->alloc};
     cake_reply_t *reply = NULL;
     cake__export_request_encode(&fetch->request, &request);
@@ -265,7 +288,7 @@ int cake__export_advance(cake__export_fetch_t *fetch)
                                 is_chunk ? CAKE__EXPORT_CALL_MS : STEP_CALL_MS, fetch->cancellation, &reply);
     if (err == 0)
         err = is_chunk ? store_chunk(fetch, cake_reply_body(reply))
-                       : store_position(&fetch->request, cake_reply_body(reply));
+                       : cake__export_position_decode(cake_reply_body(reply), &fetch->request);
     cake_reply_free(reply);
     cake__buf_free(&request);
     return err;

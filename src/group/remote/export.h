@@ -43,6 +43,11 @@ typedef struct cake__export_request {
 void cake__export_request_encode(const cake__export_request_t *request, cake__buf_t *out);
 /* Sets the descriptor, the snapshot and the file ID in *manifest. Returns 0, the leader's error or CAKE_EPARSE. */
 int cake__export_reply_decode(cake_slice_t body, cake__manifest_t *manifest, cake_slice_t *chunk);
+/* Stores the term and the index from the reply to HOLD or FREEZE. Returns 0, the leader's error or CAKE_EPARSE. */
+int cake__export_position_decode(cake_slice_t body, cake__export_request_t *request);
+/* Sends a request from the event loop thread, as cake_channel_call_async does. */
+int cake__export_call(cake_node_t *node, uint16_t leader, const cake__export_request_t *request,
+                      void (*fn)(cake_reply_t *reply, void *arg), void *arg, cake_call_t **call);
 /* Advances from the start of a snapshot to the state of its machine. Returns false, and leaves *bytes unchanged, if the
  * bytes end before that state. */
 bool cake__export_skip_sessions(cake_slice_t *bytes);

@@ -295,14 +295,20 @@ static void issue_or_defer(cake__waiters_t *waiters, queue_t *queue, uint64_t no
 static void run_round(cake__waiters_t *waiters, queue_t *queue)
 {
     const uint64_t least = is_in_doubt(queue) ? queue->probes : 0;
-    uint64_t count = 0;
+    uint64_t count = 0, round_path = 0;
     for (cake__list_t *link = queue->places.next;
          link != &queue->places && (queue->spent < queue->issued || count < least); link = link->next) {
         place_t *place = place_at(link);
         cake__waiter_t *waiter = place->waiter;
         if (waiter->state == CAKE__WAITER_AWAKE && waiter->round != waiters->round)
             break;
-        count += waiter->state != CAKE__WAITER_STALLED;
+        if (waiter->state == CAKE__WAITER_STALLED)
+            continue;
+        const uint64_t path = waiter->find_path == NULL ? 0 : waiter->find_path(waiter);
+        if (count > 0 && path != round_path)
+            break;
+        round_path = path;
+        count++;
         if (waiter->state != CAKE__WAITER_ASLEEP)
             continue;
         place->tokens = cake__min_u64(queue->issued - queue->spent, waiter->appetite);

@@ -17,6 +17,9 @@
  * A queue wakes its waiters in *rounds*. A round hands out all tokens, but cannot pass a waiter of an earlier round,
  * which may find nothing and must then receive the next element. XREAD takes nothing away, so its queue wakes everyone.
  *
+ * Attempts on the same *path* run in the order in which they start. A pop across shards takes longer than others, so a
+ * round also ends before a waiter whose path differs from that of an awake waiter ahead of it.
+ *
  * The module belongs to the thread that runs commands, except where a function says otherwise. */
 #ifndef CAKE_RESP_BLOCKING_WAITERS_H
 #define CAKE_RESP_BLOCKING_WAITERS_H
@@ -43,6 +46,8 @@ typedef struct cake__waiter {
     uint64_t appetite; /* An attempt takes at most this many elements from a key. */
     uint64_t round;    /* The waiter was last woken in this round. */
     cake__list_t stall_link;
+    /* Returns the path of the next attempt. The caller may set the function after joining. The default path is 0. */
+    uint64_t (*find_path)(struct cake__waiter *waiter);
 } cake__waiter_t;
 
 typedef struct cake__waiters {

@@ -7,11 +7,15 @@
  * snapshots and the freeing of garbage. The next chunk is fetched only after the client has taken the previous records,
  * so a transfer holds about one chunk and one key.
  *
+ * If a database is sharded, all shards take snapshots of one point in time (routing/freeze.h), which are then converted
+ * one after the other.
+ *
  * The reply is "$EOF:" and a random mark on one line, the file, and the mark again. A failure after the first line
  * closes the connection, so the client receives neither the checksum of the file nor the mark. */
 #include "group/remote/export.h"
 #include "group/remote/remote.h"
 #include "resp/commands/registry.h"
+#include "resp/modes/consistent/routing/freeze.h"
 #include "resp/scripts/function_stats.h"
 #include "resp/server/server.h"
 #include "storage/storage.h"
@@ -27,7 +31,9 @@
 /* While a conversion runs, the lane owns this struct. */
 typedef struct {
     cake_slice_t chunk;
-    bool is_last_chunk;
+    const cake__frozen_shard_t *shard; /* The chunk belongs to this shard. Without shards, the pointer is NULL. */
+    bool ends_snapshot;
+    bool ends_file;
     bool has_skipped_sessions;
     cake__buf_t input;        /* These bytes of the snapshot do not form a whole block yet. */
     cake__dataset_t *scratch; /* Between blocks, the dataset has only the key that the next block may continue. */
@@ -38,6 +44,7 @@ typedef struct {
 
 typedef enum {
     SYNC_FETCHING,   /* A call to the leader is in flight. */
+    SYNC_FREEZING,   /* The shards take their snapshots, or renew their holds. */
     SYNC_CONVERTING, /* The lane converts a chunk. */
     SYNC_PAUSING,    /* The timer runs, because the snapshot is not ready or a step owns the session. */
     SYNC_SENDING,    /* The timer runs, because the client has not taken the previous piece. */
@@ -50,6 +57,8 @@ typedef struct cake__sync {
     uint16_t leader;
     cake__export_request_t request; /* The group ID is 0 until the leader has been inspected. */
     uint64_t deadline_ns;           /* The leader must have its snapshot by this time. */
+    cake__freeze_t freeze;
+    size_t shard_index; /* The request is for this shard of the freeze. */
     cake_call_t *call;
     cake_reply_t *reply; /* The chunk points into this reply. */
     cake_timer_t timer;
@@ -92,9 +101,18 @@ static int write_key(const converter_t *converter, unsigned db, const cake__obje
     return err != 0 ? err : txn.err; /* The writer repeats an error of its own at the next record. */
 }
 
-/* Of the hidden database, only the function libraries belong in the file. */
+static bool is_owned(const cake__frozen_shard_t *shard, unsigned db, cake_slice_t key)
+{
+    if (db == CAKE__DATASET_META)
+        return shard->number == CAKE__HOME;
+    return cake__bucket_set_has(&shard->buckets[db], cake__bucket_of(key));
+}
+
+/* Of the hidden database, only the function libraries belong in the file. Each shard has a copy of them. */
 static int write_object(const converter_t *converter, unsigned db, const cake__object_t *object)
 {
+    if (converter->shard != NULL && !is_owned(converter->shard, db, cake__object_key(object)))
+        return 0;
     if (db != CAKE__DATASET_META)
         return write_key(converter, db, object);
     if (!cake__slice_has_prefix(cake__object_key(object), cake__slice_str(CAKE__LIBRARY_PREFIX)))
@@ -161,12 +179,12 @@ static int convert_blocks(converter_t *converter)
     return err;
 }
 
-static int finish_file(const converter_t *converter)
+static int finish_snapshot(converter_t *converter)
 {
     if (!converter->has_skipped_sessions || converter->input.len > 0 || converter->scratch->misfit_count > 0)
         return CAKE_ECORRUPT;
-    const int err = move_keys(converter, cake__slice("", 0));
-    return err != 0 ? err : cake_rdb_write(converter->writer, &(cake_rdb_record_t){CAKE_RDB_END});
+    converter->has_skipped_sessions = false;
+    return move_keys(converter, cake__slice("", 0));
 }
 
 static void convert_chunk(void *arg)
@@ -175,7 +193,10 @@ static void convert_chunk(void *arg)
     converter_t *converter = &sync->converter;
     cake__put_bytes(&converter->input, converter->chunk.data, converter->chunk.len);
     int err = converter->input.err != 0 ? converter->input.err : convert_blocks(converter);
-    if (err == 0 && converter->is_last_chunk && (err = finish_file(converter)) == 0)
+    if (err == 0 && converter->ends_snapshot)
+        err = finish_snapshot(converter);
+    if (err == 0 && converter->ends_file &&
+        (err = cake_rdb_write(converter->writer, &(cake_rdb_record_t){CAKE_RDB_END})) == 0)
         err = collect_output(&converter->output, sync->mark, MARK_BYTES);
     converter->err = err;
 }
@@ -194,6 +215,7 @@ static void free_converter(void *arg)
 static void on_lane_closed(void *arg)
 {
     cake__resp_server_t *server = ((sync_t *)arg)->server;
+    cake__freeze_free(&((sync_t *)arg)->freeze);
     cake__free(server->alloc, arg);
     server->context.calls--;
     cake__server_check_closed(server);
@@ -227,15 +249,13 @@ static const char *explain_failure(int err)
 {
     switch (err) {
     case CAKE_ENOTENOUGHNODES:
-        return "the consistent databases have no leader, or a new one; try again";
+        return "the consistent databases or one of their shards have no leader, or a new one; try again";
     case CAKE_ECONFLICT:
         return "a newer snapshot has replaced the one that was being sent; try again";
     case CAKE_EVERSION:
         return "the leader runs a version before 0.4.0; upgrade it, or " USE_EXPORT;
-    case CAKE__EXPORT_SHARDED:
-        return "a database is sharded, so no single snapshot has all keys; " USE_EXPORT;
     case CAKE_EINVAL:
-        return "the group of the consistent databases is split; run datacake recover";
+        return "a group of the consistent databases is split; run datacake recover";
     default:
         return cake_strerror(err);
     }
@@ -265,11 +285,34 @@ static void fail_transfer(sync_t *sync, int err)
 
 static void advance(sync_t *sync);
 
+static void select_shard(sync_t *sync, size_t index)
+{
+    CAKE_ASSERT(index < sync->freeze.count);
+    sync->shard_index = index;
+    sync->converter.shard = &sync->freeze.shards[index];
+    sync->leader = sync->converter.shard->leader;
+    sync->request = sync->converter.shard->request;
+    sync->deadline_ns = cake__deadline_ns(sync->server->store->env, CAKE__EXPORT_WAIT_MS);
+}
+
+static void on_frozen(int err, void *arg)
+{
+    sync_t *sync = arg;
+    if (err == 0 && sync->converter.shard == NULL)
+        select_shard(sync, 0);
+    if (err != 0)
+        fail_transfer(sync, err);
+    else
+        advance(sync);
+}
+
 static void on_converted(void *arg)
 {
     sync_t *sync = arg;
     cake_reply_free(sync->reply);
-    sync->is_complete = sync->converter.is_last_chunk;
+    sync->is_complete = sync->converter.ends_file;
+    if (sync->converter.ends_snapshot && !sync->is_complete)
+        select_shard(sync, sync->shard_index + 1);
     if (sync->converter.err != 0)
         fail_transfer(sync, sync->converter.err);
     else
@@ -282,10 +325,11 @@ static int start_conversion(sync_t *sync, cake_reply_t *reply)
     const int err = cake__export_reply_decode(cake_reply_body(reply), &manifest, &sync->converter.chunk);
     if (err != 0 || sync->request.chunk >= manifest.snapshot.chunk_count)
         return err != 0 ? err : CAKE_EPARSE;
-    if (sync->request.chunk == 0)
+    if (sync->request.chunk == 0 && sync->shard_index == 0)
         cake__put_text(&sync->converter.output, "$EOF:%s\r\n", sync->mark);
     sync->request.file_id = manifest.file.id;
-    sync->converter.is_last_chunk = ++sync->request.chunk == manifest.snapshot.chunk_count;
+    sync->converter.ends_snapshot = ++sync->request.chunk == manifest.snapshot.chunk_count;
+    sync->converter.ends_file = sync->converter.ends_snapshot && sync->shard_index + 1 >= sync->freeze.count;
     sync->reply = reply;
     sync->state = SYNC_CONVERTING;
     sync->work = (cake_work_t){.run = convert_chunk, .done = on_converted, .arg = sync};
@@ -322,34 +366,43 @@ static void on_response(cake_reply_t *reply, void *arg)
     if (err == 0)
         err = read_inspection(sync, reply);
     cake_reply_free(reply);
-    if (err == 0)
+    if (err == 0) {
         advance(sync);
-    else if (err == CAKE_EBUSY && cake__now_ns(sync->server->store->env) < sync->deadline_ns)
+    } else if (err == CAKE__EXPORT_SHARDED && sync->converter.shard == NULL && sync->request.chunk == 0) {
+        sync->state = SYNC_FREEZING;
+        cake__freeze_start(&sync->freeze);
+    } else if (err == CAKE_EBUSY && cake__now_ns(sync->server->store->env) < sync->deadline_ns) {
         wait_in_state(sync, SYNC_PAUSING, RETRY_MS);
-    else
+    } else {
         fail_transfer(sync, err == CAKE_EBUSY ? CAKE_ETIMEDOUT : err);
+    }
 }
 
-static int call_leader(sync_t *sync)
+static int inspect_leader(sync_t *sync)
 {
     const cake_call_options_t options = {sizeof options, .timeout_ms = CAKE__EXPORT_CALL_MS};
-    const bool is_inspection = sync->request.group_id == 0;
     cake__buf_t request = {.alloc = sync->server->alloc};
     cake_channel_t *channel;
     if (sync->leader == 0 || cake_node_channel(sync->server->store->node, sync->leader, &channel) != 0)
         return CAKE_ENOTENOUGHNODES;
-    if (is_inspection)
-        cake__groups_inspection_encode(CAKE_REDIS_GROUP, &request);
-    else
-        cake__export_request_encode(&sync->request, &request);
+    cake__groups_inspection_encode(CAKE_REDIS_GROUP, &request);
     const cake_slice_t body = cake__buf_slice(&request);
-    const char *path = is_inspection ? CAKE__GROUPS_INSPECT_PATH : CAKE__EXPORT_PATH;
-    sync->state = SYNC_FETCHING;
-    const int err = request.err != 0
-                        ? request.err
-                        : cake_channel_call_async(channel, path, &body, 1, &options, on_response, sync, &sync->call);
+    const int err = request.err != 0 ? request.err
+                                     : cake_channel_call_async(channel, CAKE__GROUPS_INSPECT_PATH, &body, 1, &options,
+                                                               on_response, sync, &sync->call);
     cake__buf_free(&request);
     return err;
+}
+
+/* A fetch renews only the hold of its own shard. */
+static int call_leader(sync_t *sync)
+{
+    sync->state = cake__freeze_renew(&sync->freeze, sync->shard_index + 1) ? SYNC_FREEZING : SYNC_FETCHING;
+    if (sync->state == SYNC_FREEZING)
+        return 0;
+    if (sync->request.group_id == 0)
+        return inspect_leader(sync);
+    return cake__export_call(sync->server->store->node, sync->leader, &sync->request, on_response, sync, &sync->call);
 }
 
 /* Returns whether the session has received the whole output. The connection writes one piece while another waits. */
@@ -414,6 +467,8 @@ void cake__sync_cancel(const cake__resp_client_t *client)
     sync->client = NULL;
     if (sync->state == SYNC_FETCHING)
         cake_call_cancel(sync->call);
+    else if (sync->state == SYNC_FREEZING)
+        cake__freeze_cancel(&sync->freeze);
     else if (sync->state != SYNC_CONVERTING)
         end_transfer(sync);
 }
@@ -431,6 +486,7 @@ static int start_transfer(cake__resp_client_t *client)
                      .client = client,
                      .leader = cake__executor_leader(&server->consistent.home.executor),
                      .deadline_ns = cake__deadline_ns(env, CAKE__EXPORT_WAIT_MS),
+                     .freeze = {&server->consistent, on_frozen, sync},
                      .timer = CAKE_TIMER_INIT(on_timer, sync),
                      .converter = {.input.alloc = server->alloc, .output.alloc = server->alloc}};
     converter_t *converter = &sync->converter;

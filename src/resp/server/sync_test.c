@@ -1,7 +1,7 @@
 /* These tests download RDB files as redis-cli --rdb does, and disturb the transfers.
  * ctest: no-tsan: the simulated cluster has no threads */
 #include "resp/server/scene_test.h"
-#include "resp/modes/consistent/site_test.h"
+#include "resp/modes/consistent/routes_test.h"
 
 #include <datacake/rdb.h>
 
@@ -192,6 +192,139 @@ static void a_database_of_another_mode_is_never_omitted(void **state)
     test_close(&site.test);
 }
 
+/* ---- Sharded databases ------------------------------------------------------------------------------------------- */
+
+#define SHARDED_KEYS 90
+
+static void open_filled_shards(site_t *site)
+{
+    client_t client;
+    char command[128];
+    *site = (site_t){.is_sharded = true, .omits_data_db = true};
+    open_site(site);
+    wait_ms(&site->test, 15000);
+    client_open(&client, &site->test.voting.cluster, 1);
+    for (int i = 0; i < SHARDED_KEYS; i++) {
+        (void)snprintf(command, sizeof command, "SETRANGE k%d %d x", i, FIELD_BYTES - 1);
+        assert_answer(&client, command, ":100000\r\n");
+    }
+    client_close(&client);
+}
+
+static cake__group_replica_t *leader_of_shard(const site_t *site, uint16_t number)
+{
+    const int id = cake__executor_leader(&cake__shards_find(consistent_of(site, 1), number)->executor);
+    return cake__shards_find(consistent_of(site, id), number)->executor.group->replica;
+}
+
+static bool is_held(const cake__group_replica_t *replica)
+{
+    return replica->speculation->hold_ns > replica->group->groups->now_ns;
+}
+
+/* The token moves from a shard that has its snapshot to one that is late, so the file could have it twice. */
+static void the_shards_send_one_point_in_time(void **state)
+{
+    site_t site;
+    client_t mover, client;
+    char command[64];
+    open_filled_shards(&site);
+    cake__group_replica_t *early = leader_of_shard(&site, 1), *late = leader_of_shard(&site, 3);
+    const test_key_t from = key_on(&site, early->group->groups->node->id, 0);
+    const test_key_t to = key_on(&site, late->group->groups->node->id, 0);
+    move_nodes_apart(&site);
+    client_open(&mover, &site.test.voting.cluster, 1);
+    (void)snprintf(command, sizeof command, "SET %s token", from.text);
+    assert_answer(&mover, command, OK);
+    request_file(&site, &client, 2);
+    while (!is_held(late))
+        wait_ms(&site.test, 1);
+    late->is_saving = true; /* The replica starts no snapshot while it seems to be saving one. */
+    wait_ms(&site.test, 600);
+    (void)snprintf(command, sizeof command, "RENAME %s %s\r\n", from.text, to.text);
+    say(&mover, command);
+    wait_ms(&site.test, 600);
+    late->is_saving = false;
+    assert_int_equal(finish_download(&client), SHARDED_KEYS + 1);
+    assert_heard(&mover, OK);
+    client_close(&mover);
+    test_close(&site.test);
+}
+
+/* During a move, two shards have the same keys. */
+static void a_key_comes_only_from_its_owner(void **state)
+{
+    site_t site;
+    client_t client;
+    open_filled_shards(&site);
+    const uint16_t number = shard_led_by(&site, 3, 1)->number;
+    move_nodes_apart(&site);
+    assert_int_equal(cake_groups_drain(site.test.nodes[3].groups, true), 0);
+    for (int downloads = 0; cake__shards_own_buckets(consistent_of(&site, 1), number); downloads++) {
+        assert_true(downloads < 50);
+        request_file(&site, &client, 1);
+        assert_int_equal(finish_download(&client), SHARDED_KEYS);
+    }
+    test_close(&site.test);
+}
+
+static void a_client_may_leave_in_every_phase_of_the_freeze(void **state)
+{
+    site_t site;
+    client_t client;
+    open_filled_shards(&site);
+    move_nodes_apart(&site);
+    for (uint64_t ms = 20; ms < 700; ms += 30) {
+        request_file(&site, &client, 2);
+        wait_ms(&site.test, ms);
+        client_close(&client);
+        wait_ms(&site.test, 1500);
+        assert_null(server_on(&site, 2)->sync);
+        assert_null(consistent_of(&site, 2)->sharding.backup_lock.route);
+    }
+    request_file(&site, &client, 2);
+    while (consistent_of(&site, 2)->sharding.backup_lock.route == NULL)
+        wait_ms(&site.test, 1);
+    assert_int_equal(cake_redis_close(site.redis[2]), 0);
+    client_close(&client);
+    test_close(&site.test);
+}
+
+static void a_shard_that_takes_no_snapshot_fails_the_download(void **state)
+{
+    site_t site;
+    client_t client;
+    open_filled_shards(&site);
+    cake__group_replica_t *replica = shard_led_by(&site, 3, 3)->executor.group->replica;
+    replica->snapshot_ns = CAKE_NEVER; /* The replica behaves as if its snapshot had failed. */
+    request_file(&site, &client, 1);
+    await_bytes(&client, 1);
+    assert_memory_equal(client.in.data, "-ERR cannot copy", strlen("-ERR cannot copy"));
+    client_close(&client);
+    replica->snapshot_ns = 0;
+    request_file(&site, &client, 1);
+    assert_int_equal(finish_download(&client), SHARDED_KEYS);
+    test_close(&site.test);
+}
+
+static void a_slow_download_keeps_the_snapshots_of_the_later_shards(void **state)
+{
+    site_t site;
+    client_t client;
+    open_filled_shards(&site);
+    move_nodes_apart(&site);
+    cake__group_replica_t *slow = leader_of_shard(&site, 2), *last = leader_of_shard(&site, 3);
+    request_file(&site, &client, 1);
+    await_bytes(&client, 1);
+    assert_false(slow->is_saving);
+    slow->is_saving = true; /* The leader seems to need longer for its snapshot than a hold lasts. */
+    wait_ms(&site.test, 20000);
+    assert_true(is_held(last));
+    slow->is_saving = false;
+    assert_int_equal(finish_download(&client), SHARDED_KEYS);
+    test_close(&site.test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -200,6 +333,11 @@ int main(void)
         cmocka_unit_test(a_failure_leaves_a_partial_file),
         cmocka_unit_test(a_leader_without_a_majority_sends_no_file),
         cmocka_unit_test(a_database_of_another_mode_is_never_omitted),
+        cmocka_unit_test(the_shards_send_one_point_in_time),
+        cmocka_unit_test(a_key_comes_only_from_its_owner),
+        cmocka_unit_test(a_client_may_leave_in_every_phase_of_the_freeze),
+        cmocka_unit_test(a_shard_that_takes_no_snapshot_fails_the_download),
+        cmocka_unit_test(a_slow_download_keeps_the_snapshots_of_the_later_shards),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -79,6 +79,8 @@ typedef struct cake__tracking {
     uint64_t route;    /* Unless it is 0, this route leads to a target on another node (server/redirect.h). */
     uint64_t routed;   /* This many invalidations were sent on the route. */
     uint64_t sent;     /* This many invalidations were sent in all. */
+    /* Unless the pointer is NULL, the session's own invalidations wait in this buffer for the reply to a write. */
+    cake__buf_t *postponed;
 } cake__tracking_t;
 
 /* Commands that run in a step may change only this part of their session, so a rollback copies one struct. */

@@ -4,8 +4,9 @@
 #include "storage/storage.h"
 #include "resp/session/changes.h"
 
-#define NO_NAME      cake__slice("", 0)
-#define PREFIXES_MAX 1024u /* A session tracks at most this many prefixes. */
+#define NO_NAME       cake__slice("", 0)
+#define POSTPONED_MAX (64u << 10) /* Beyond this many postponed bytes, invalidations do not wait. */
+#define PREFIXES_MAX  1024u       /* A session tracks at most this many prefixes. */
 
 bool cake__tracking_applies(const cake__tracking_t *tracking, bool has_caching_flag)
 {
@@ -80,17 +81,39 @@ void cake__tracking_push(cake__session_t *target, cake_slice_t keys)
     cake__session_pushed(target);
 }
 
+/* Each shard reports FLUSHDB separately, but the client gets one invalidation, which covers all earlier ones. */
+static void postpone(cake__buf_t *postponed, cake_slice_t keys)
+{
+    if (keys.len == 0)
+        cake__buf_free(postponed);
+    cake__put_string(postponed, keys);
+}
+
+void cake__tracking_push_postponed(cake__session_t *session, cake__buf_t *postponed)
+{
+    const bool is_wanted = session->tracking.is_on && session->protocol > 2;
+    cake__reader_t reader = cake__reader(postponed->data, postponed->err == 0 ? postponed->len : 0);
+    while (is_wanted && cake__reader_left(&reader) > 0)
+        cake__tracking_push(session, cake__get_string(&reader, SIZE_MAX));
+    if (is_wanted && postponed->err != 0)
+        cake__tracking_push(session, cake__slice(NULL, 0));
+    cake__buf_free(postponed);
+}
+
 /* If there was no memory for the keys, all keys are invalidated. */
 static void send_invalidation(cake__session_t *session, const cake__buf_t *array)
 {
     const cake_slice_t keys = cake__slice(array->data, array->err == 0 ? array->len : 0);
     const uint64_t id = session->tracking.redirect;
     cake__session_t *target = id == 0 ? session : cake__map_get_u64(&session->context->by_id, id);
+    cake__buf_t *postponed = session->tracking.postponed;
     session->tracking.sent++;
     if (session->tracking.route != 0)
         session->context->host->send_on_route(session, keys);
     else if (id != 0 && (target == NULL || target->is_closing))
         cake__tracking_report_broken(session);
+    else if (id == 0 && postponed != NULL && postponed->len + keys.len <= POSTPONED_MAX)
+        postpone(postponed, keys);
     else if (session->tracking.is_on && (id != 0 || session->protocol > 2))
         cake__tracking_push(target, keys);
 }

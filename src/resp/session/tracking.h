@@ -33,6 +33,8 @@ void cake__tracking_trim(struct cake__resp_context *context);
 cake__topic_t *cake__trackers(cake__resp_context_t *context);
 /* Sends an invalidation to the target of a redirection. `keys` is an array in RESP. No bytes mean all keys. */
 void cake__tracking_push(cake__session_t *target, cake_slice_t keys);
+/* Sends the invalidations that have waited in the buffer, and frees it. */
+void cake__tracking_push_postponed(cake__session_t *session, cake__buf_t *postponed);
 /* Notifies a session that the target of its redirection is gone. */
 void cake__tracking_report_broken(cake__session_t *session);
 

@@ -234,6 +234,7 @@ int cake__consistent_open(cake__consistent_t *consistent, const cake_redis_optio
         .signals.alloc = consistent->alloc,
         .messages.alloc = consistent->alloc};
     cake__list_init(&consistent->held);
+    cake__list_init(&consistent->ended_postponements);
     const int err = cake__shards_init(consistent, options->sharded_dbs, &executor_callbacks);
     consistent->home.executor.locker = &cake__shard_locker;
     return err;

@@ -8,7 +8,7 @@
  *   subscriptions.c  reporting the subscribers of this node   nested.c        the statistics of nested commands
  *   busy.h           BUSY errors and SCRIPT KILL              outage.c        the clients of a silent group
  *   saving.h         BGSAVE and LASTSAVE                      shard_check.h   what sharding would cost
- *   lookahead.h      which commands share an item
+ *   lookahead.h      which commands share an item             postponement.c  invalidations after a reply
  *
  * The functions here run on the event loop thread, and do nothing until the mode is open. */
 #ifndef CAKE_RESP_MODES_CONSISTENT_NODE_CONSISTENT_H
@@ -98,6 +98,9 @@ bool cake__notices_are_wanted(cake__executor_t *executor);
 void cake__notices_publish(cake__consistent_t *consistent, cake_slice_t channel, cake_slice_t text);
 /* Call this function while no step reads or writes, and after the clients have taken their replies. */
 void cake__notices_deliver(cake__consistent_t *consistent);
+
+/* postponement.c */
+void cake__postponements_deliver(cake__consistent_t *consistent);
 
 /* outage.c */
 /* Returns whether the node has lost its leader, and closes this session as soon as no command is in flight. */

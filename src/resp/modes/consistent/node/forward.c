@@ -75,11 +75,17 @@ static bool is_applied(const forward_t *forward)
     return cake__item_result_own_number(&forward->result) <= forward->consistent->home.noted;
 }
 
+static void resume_session(forward_t *forward)
+{
+    cake__session_resume(forward->session);
+    cake__postponement_end(forward);
+}
+
 static void release_result(void *arg)
 {
     forward_t *forward = arg;
     end_hold(forward);
-    cake__session_resume(forward->session);
+    resume_session(forward);
 }
 
 static void hold_result(forward_t *forward)
@@ -112,6 +118,8 @@ void cake__forward_cancel(cake__session_t *session)
     if (is_in_stage(session, FORWARD_HELD))
         end_hold(session->consistent->forward);
     forward_t *forward = session->consistent->forward;
+    if (forward != NULL)
+        cake__postponement_cancel(forward);
     if (cake__forward_is_in_flight(session)) {
         forward->session = NULL;
         cake__buf_free(&forward->bytes);
@@ -183,7 +191,7 @@ static void on_result(int err, cake_slice_t bytes, void *arg)
     if (forward->err == 0 && forward->hold_ms != 0 && !is_applied(forward))
         hold_result(forward);
     else
-        cake__session_resume(forward->session);
+        resume_session(forward);
 }
 
 static bool is_blocked(const forward_t *forward)
@@ -279,6 +287,7 @@ int cake__forward_item(cake__session_t *session, const cake__item_t *item, forwa
         if ((forward = session->consistent->forward = cake__malloc(consistent->alloc, sizeof *forward)) == NULL)
             return CAKE_ENOMEM;
         *forward = (forward_t){.consistent = consistent, .session = session, .bytes.alloc = consistent->alloc};
+        cake__postponement_init(forward);
     }
     forward->only_reads = item->suits_replica;
     forward->is_overdue = forward->has_timed_out;
@@ -483,6 +492,8 @@ static void note_sent(const cake__resp_call_t *call, const cake__item_t *item, c
         forward->hold_ms = DRAIN_MS;
     else if (ahead->pushed > 0)
         forward->hold_ms = PUSH_HOLD_MS;
+    if (session->tracking.is_on && ahead->may_write && forward->route != NULL)
+        cake__postponement_begin(forward);
     if (is_last_and_may_block(call, item))
         forward->blocked_ns = cake__deadline_ns(session->context->store->env, BLOCKING_DELAY_MS);
 }
@@ -592,6 +603,23 @@ static void finish_transaction(const forward_t *forward, size_t reply_start)
     cake__multi_end(session);
 }
 
+/* Pops on one shard reach its leader in order. Pops across shards take turns if their lowest slots are equal
+ * (routing/coordinator.c). */
+static uint64_t find_pop_path(cake__waiter_t *waiter)
+{
+    const cake__session_t *session = CAKE_CONTAINER_OF(waiter, cake__session_t, waiter);
+    const cake__bucket_maps_t *maps = &session->context->consistent->sharding.maps;
+    const uint16_t owner = cake__bucket_owner(maps, session->state.db, cake__bucket_of(cake__waiter_key(waiter, 0)));
+    uint64_t lowest_slot = UINT64_MAX;
+    bool crosses = false;
+    for (size_t i = 0; i < waiter->place_count; i++) {
+        const cake_slice_t key = cake__waiter_key(waiter, i);
+        crosses |= cake__bucket_owner(maps, session->state.db, cake__bucket_of(key)) != owner;
+        lowest_slot = cake__min_u64(lowest_slot, cake__slot_of(key));
+    }
+    return crosses ? lowest_slot + 1 : 0;
+}
+
 /* Returns true if the command has failed instead. */
 static bool block_command(const forward_t *forward, cake__resp_call_t *call)
 {
@@ -606,8 +634,10 @@ static bool block_command(const forward_t *forward, cake__resp_call_t *call)
         cake__reply_failure(&call->reply, CAKE_ENOMEM, NULL);
         return true;
     }
-    if (forward->route != NULL)
+    if (forward->route != NULL) {
         cake__route_listen(forward->route, false);
+        session->waiter.find_path = find_pop_path;
+    }
     cake__waiter_set_ranks(&session->waiter, forward->result.ranks);
     session->blocking.is_requested =
         call->txn->now_ms < session->state.blocked_until_ms && session->waiter.state == CAKE__WAITER_ASLEEP;

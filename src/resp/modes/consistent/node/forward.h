@@ -1,4 +1,4 @@
-/* forward.h: the item that a client has in flight. Only forward.c, lookahead.c and prepare.c include this header. */
+/* forward.h: the item that a client has in flight. Only the files of this directory include this header. */
 #ifndef CAKE_RESP_MODES_CONSISTENT_NODE_FORWARD_H
 #define CAKE_RESP_MODES_CONSISTENT_NODE_FORWARD_H
 
@@ -47,6 +47,11 @@ typedef struct cake__forward {
     uint64_t hold_ms; /* The reply waits at most this long for the node to apply the write. */
     cake_timer_t hold_timer;
     cake__list_t hold_link;
+    struct {
+        cake__buf_t invalidations;
+        cake_timer_t timer; /* The timer runs until the postponement ends. */
+        cake__list_t link;
+    } postponement;
     cake__buf_t bytes;
     cake__item_result_t result;
     cake__reader_t replies;
@@ -60,5 +65,12 @@ static inline bool is_in_stage(const cake__session_t *session, forward_stage_t s
 
 /* Sends an item, after which the session has this stage. Returns 0 or an error. */
 int cake__forward_item(cake__session_t *session, const cake__item_t *item, forward_stage_t stage);
+
+/* postponement.c. The forward must have a session. */
+void cake__postponement_init(forward_t *forward);
+void cake__postponement_begin(forward_t *forward);
+/* The invalidations follow the next turn of the session. The function does nothing if none are being postponed. */
+void cake__postponement_end(forward_t *forward);
+void cake__postponement_cancel(forward_t *forward);
 
 #endif

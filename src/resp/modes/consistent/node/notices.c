@@ -198,6 +198,7 @@ void cake__notices_deliver(cake__consistent_t *consistent)
         cake__changes_touch_all(consistent->context, consistent->dbs, false);
     else if (consistent->has_stale_caches)
         cake__invalidate_all(consistent->context);
+    cake__postponements_deliver(consistent);
     if (consistent->has_lost_messages)
         disconnect_subscribers(consistent);
     if (consistent->messages.err == 0)

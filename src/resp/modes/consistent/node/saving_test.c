@@ -179,12 +179,32 @@ static void a_save_ends_only_after_the_local_replicas_of_the_shards(void **state
     test_close(&site.test);
 }
 
+static void the_count_of_changes_includes_the_shards(void **state)
+{
+    site_t site = {.is_sharded = true};
+    client_t client;
+    open_site(&site);
+    wait_ms(&site.test, 15000);
+    pretend_disks(&site);
+    client_open(&client, &site.test.voting.cluster, 2);
+    const uint64_t before = persistence_field(&client, "rdb_changes_since_last_save:");
+    assert_answer(&client, "SET a 1\r\nSET b 1\r\nSET c 1\r\nDEL d", OK OK OK ":0\r\n");
+    assert_int_equal(persistence_field(&client, "rdb_changes_since_last_save:"), before + 3);
+    assert_answer(&client, "BGSAVE", STARTED);
+    wait_for_save(&site, &client);
+    wait_ms(&site.test, 1000); /* The leaders of the shards may begin their snapshots after the local replicas. */
+    assert_int_equal(persistence_field(&client, "rdb_changes_since_last_save:"), 0);
+    client_close(&client);
+    test_close(&site.test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_script_cannot_call_lastsave),
         cmocka_unit_test(every_node_forces_and_reports_a_snapshot),
         cmocka_unit_test(a_save_ends_only_after_the_local_replicas_of_the_shards),
+        cmocka_unit_test(the_count_of_changes_includes_the_shards),
         cmocka_unit_test(a_failure_is_reported_until_a_retry_succeeds),
         cmocka_unit_test(a_refused_bgsave_saves_nothing_and_a_queued_one_works),
         cmocka_unit_test(bgsave_fails_without_a_majority),

@@ -1,5 +1,5 @@
-/* locker.c lets a backup (cluster/backup/backup_shards.c) list and lock the shards. A node holds at most one such
- * lock. */
+/* locker.c lets a backup (cluster/backup/backup_shards.c) or an RDB download (freeze.h) list and lock the shards. A
+ * node holds at most one such lock. */
 #include "resp/modes/consistent/routing/route.h"
 
 /* An empty shard is listed too, because a restored cluster would otherwise report it as lost. */

@@ -172,6 +172,7 @@ static void merge_statuses(cake__routing_t *route, const cake__route_part_t *vet
             sum.expiring[db] += status.expiring[db];
         }
         sum.bytes = cake__max_u64(sum.bytes, status.bytes * route->consistent->sharding.plan.memory_share);
+        sum.changes += status.changes;
         sum.expired_keys += status.expired_keys;
         sum.evicted_keys += status.evicted_keys;
         sum.keyspace_hits += status.keyspace_hits;

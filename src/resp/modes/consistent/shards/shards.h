@@ -226,6 +226,8 @@ typedef struct cake__consistent {
     bool has_delayed_messages; /* The messages of a shard wait for those of another one (messages.c). */
     bool has_notices;          /* A step has to call cake__notices_deliver. */
 
+    cake__list_t ended_postponements; /* These clients get their invalidations after the turns (postponement.c). */
+
     uint64_t epoch;      /* A new epoch replaces all subscriptions of this node. The value 0 requests a new one. */
     uint64_t renewal_ns; /* The node renews the lease of its subscriptions at this time. */
 

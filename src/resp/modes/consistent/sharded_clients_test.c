@@ -1,0 +1,126 @@
+/* These tests check that blocked and caching clients of a sharded database see the order of an unsharded one.
+ * ctest: no-tsan: the simulated cluster has no threads */
+#include "resp/server/scene_test.h"
+#include "resp/modes/consistent/routes_test.h"
+
+#define INVALIDATE ">2\r\n$10\r\ninvalidate\r\n"
+
+CAKE_PRINTF(2, 3) static void send_line(client_t *client, const char *format, ...)
+{
+    char line[128];
+    va_list list;
+    va_start(list, format);
+    (void)vsnprintf(line, sizeof line, format, list);
+    va_end(list);
+    say(client, line);
+    say(client, "\r\n");
+}
+
+static void assert_popped(client_t *client, test_key_t key, int element)
+{
+    char reply[64];
+    (void)snprintf(reply, sizeof reply, "*2\r\n$%zu\r\n%s\r\n$1\r\n%d\r\n", strlen(key.text), key.text, element);
+    assert_heard(client, reply);
+}
+
+static void clients_with_different_keys_pop_in_the_order_in_which_they_blocked(void **state)
+{
+    enum { CLIENTS = 4 };
+    site_t site;
+    client_t clients[CLIENTS], producer;
+    open_shards(&site);
+    move_nodes_apart(&site);
+    const test_key_t shared = key_on(&site, 1, 0),
+                     others[CLIENTS] = {key_on(&site, 2, 1), shared, key_on(&site, 3, 2), key_on(&site, 1, 3)};
+    for (int i = 0; i < CLIENTS; i++) {
+        client_open(&clients[i], &site.test.voting.cluster, 1);
+        send_line(&clients[i], "BLPOP %s %s 0", others[i].text, shared.text);
+        wait_ms(&site.test, 500);
+    }
+    client_open(&producer, &site.test.voting.cluster, 1);
+    send_line(&producer, "RPUSH %s 0 1 2 3", shared.text);
+    for (int i = 0; i < CLIENTS; i++) {
+        assert_popped(&clients[i], shared, i);
+        client_close(&clients[i]);
+    }
+    client_close(&producer);
+    test_close(&site.test);
+}
+
+static void cache_key(client_t *client, test_key_t key)
+{
+    send_line(client, "EXISTS %s", key.text);
+    assert_true(client_wait(client, has_line));
+    cake__buf_clear(&client->in);
+}
+
+static void open_caching_client(site_t *site, client_t *client)
+{
+    client_open(client, &site->test.voting.cluster, 1);
+    assert_contains(client, "HELLO 3", "proto");
+    assert_answer(client, "CLIENT TRACKING on", OK);
+}
+
+static void assert_invalidated(client_t *client, const char *before, test_key_t key, const char *after)
+{
+    char text[128];
+    (void)snprintf(text, sizeof text, "%s" INVALIDATE "*1\r\n$%zu\r\n%s\r\n%s", before, strlen(key.text), key.text,
+                   after);
+    assert_heard(client, text);
+}
+
+static void the_reply_to_a_write_precedes_its_invalidations(void **state)
+{
+    site_t site;
+    client_t client;
+    open_shards(&site);
+    move_nodes_apart(&site);
+    open_caching_client(&site, &client);
+    const test_key_t keys[] = {key_on(&site, 1, 0), key_on(&site, 2, 0)};
+    for (size_t i = 0; i < CAKE_COUNT_OF(keys); i++) {
+        cache_key(&client, keys[i]);
+        send_line(&client, "MSET %s 1 %s 1", keys[0].text, keys[1].text);
+        assert_invalidated(&client, OK, keys[i], "");
+        cache_key(&client, keys[i]);
+        send_line(&client, "MSET %s 2 %s 2\r\nPING", keys[0].text, keys[1].text);
+        assert_invalidated(&client, OK, keys[i], "+PONG\r\n");
+    }
+    say(&client, "MULTI\r\nFLUSHDB\r\nEXEC\r\n");
+    wait_ms(&site.test, 3000);
+    assert_heard(&client, OK QUEUED "*1\r\n" OK INVALIDATE "_\r\n");
+    client_close(&client);
+    test_close(&site.test);
+}
+
+static void a_write_that_waits_does_not_keep_the_cache_outdated(void **state)
+{
+    site_t site;
+    client_t client, writer;
+    char command[64];
+    open_shards(&site);
+    open_caching_client(&site, &client);
+    const test_key_t cached = key_on(&site, 1, 0), locked = key_on(&site, 2, 0);
+    cache_key(&client, cached);
+    (void)snprintf(command, sizeof command, "SET %s locked\r\n", locked.text);
+    const cake__envelope_t lock = {CAKE__VERB_PREPARE, .id = 7, .patience_ms = 5000};
+    assert_int_equal(call_shard(&site, shard_led_by(&site, 2, 1), lock, command).refusal, CAKE__ACCEPTED);
+    send_line(&client, "SET %s 1", locked.text);
+    client_open(&writer, &site.test.voting.cluster, 2);
+    send_line(&writer, "SET %s 1", cached.text);
+    assert_invalidated(&client, "", cached, "");
+    assert_heard(&client, OK);
+    client_close(&client);
+    client_close(&writer);
+    test_close(&site.test);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(clients_with_different_keys_pop_in_the_order_in_which_they_blocked),
+        cmocka_unit_test(the_reply_to_a_write_precedes_its_invalidations),
+        cmocka_unit_test(a_write_that_waits_does_not_keep_the_cache_outdated),
+    };
+    cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
