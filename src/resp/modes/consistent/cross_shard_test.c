@@ -428,6 +428,24 @@ static void a_shard_refuses_a_time_before_an_expiry_and_ignores_a_wrong_clock(vo
     close_fixture(&fixture);
 }
 
+static void expiries_refuse_no_other_keys_and_none_is_forgotten(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    assert_script(&fixture, "for i=1,4000 do R('SET','{'..far..'}'..i,1,'PX',100) end return 1", ":1;");
+    wait_ms(&fixture.site.test, 400);
+    for (unsigned i = 0; i < 50; i++)
+        assert_int_equal(read_as_of(&fixture, key_on(&fixture.site, 3, i), -700), CAKE__ACCEPTED);
+
+    assert_script(&fixture, "return R('SET',far,1,'PX',1)", "+OK;");
+    wait_ms(&fixture.site.test, 200);
+    cake__runner_t *runner = shard_led_by(&fixture.site, 3, 3)->runner;
+    for (uint64_t i = 0; i < 200000; i++)
+        cake__expiries_note(runner, cake__slice(&i, sizeof i));
+    assert_int_equal(read_as_of(&fixture, fixture.far, -500), CAKE__REFUSED_CHANGED);
+    close_fixture(&fixture);
+}
+
 /* ---- Limits ------------------------------------------------------------------------------------------------------ */
 
 static void a_full_shard_rejects_the_whole_script(void **state)
@@ -517,6 +535,7 @@ int main(void)
         cmocka_unit_test(a_lock_that_stays_is_not_blamed_on_the_script),
         cmocka_unit_test(all_shards_use_the_same_time),
         cmocka_unit_test(a_shard_refuses_a_time_before_an_expiry_and_ignores_a_wrong_clock),
+        cmocka_unit_test(expiries_refuse_no_other_keys_and_none_is_forgotten),
         cmocka_unit_test(a_full_shard_rejects_the_whole_script),
         cmocka_unit_test(a_script_can_be_killed_between_its_rounds),
         cmocka_unit_test(an_older_node_and_the_cluster_port_keep_the_error),

@@ -115,7 +115,7 @@ typedef struct cake__size_scan {
 typedef struct cake__expiries {
     uint64_t latest_ms;
     uint64_t unknown_ms; /* Any key may have expired until this time. */
-    struct cake__expired_key *slots;
+    struct cake__expiry_set *sets;
 } cake__expiries_t;
 
 #define CAKE__COMMIT_VERSIONS 256u

@@ -7,13 +7,20 @@
 #include "resp/modes/consistent/leader/runner.h"
 
 #define SKEW_MAX_MS 1000u /* A shard ignores the time of a node whose clock differs more, which protects its keys. */
-#define SLOTS       4096u
+#define SETS        2048u
+#define WAYS        32u
 
-typedef struct cake__expired_key {
-    uint64_t hash;
-    uint64_t expired_ms;
-    uint64_t displaced_ms; /* The earlier keys of this slot have expired by this time. */
-} cake__expired_key_t;
+/* A set has the latest expiries of the keys whose hashes select it. A displaced expiry refuses all missing keys of its
+ * set. The sets are large, because a script that creates thousands of keys would otherwise meet such a set in every
+ * attempt. They rarely overflow before 25,000 keys have expired. */
+typedef struct cake__expiry_set {
+    struct {
+        uint64_t hash;
+        uint64_t expired_ms;
+    } keys[WAYS];
+    uint64_t displaced_ms; /* The earlier keys of this set have expired by this time. */
+    unsigned oldest;
+} cake__expiry_set_t;
 
 void cake__shared_time_adopt(cake__runner_t *runner)
 {
@@ -40,7 +47,7 @@ void cake__shared_time_leave(cake__runner_t *runner)
 /* An earlier leader may have expired any key. */
 void cake__expiries_reset(cake__shard_state_t *shard_state, uint64_t now_ms)
 {
-    cake__free(shard_state->maps.alloc, shard_state->expiries.slots);
+    cake__free(shard_state->maps.alloc, shard_state->expiries.sets);
     shard_state->expiries = (cake__expiries_t){.unknown_ms = now_ms, .latest_ms = now_ms};
 }
 
@@ -49,15 +56,18 @@ void cake__expiries_note(cake__runner_t *runner, cake_slice_t key)
     cake__expiries_t *expiries = &runner->shard_state.expiries;
     const uint64_t now_ms = runner->context.txn.now_ms;
     expiries->latest_ms = cake__max_u64(expiries->latest_ms, now_ms);
-    if (expiries->slots == NULL && runner->shard_state.sharded_dbs != 0)
-        expiries->slots = cake__calloc(runner->context.alloc, SLOTS, sizeof *expiries->slots);
-    if (expiries->slots == NULL) {
+    if (expiries->sets == NULL && runner->shard_state.sharded_dbs != 0)
+        expiries->sets = cake__calloc(runner->context.alloc, SETS, sizeof *expiries->sets);
+    if (expiries->sets == NULL) {
         expiries->unknown_ms = expiries->latest_ms;
         return;
     }
     const uint64_t hash = cake__key_hash(runner->direct.db, key);
-    cake__expired_key_t *slot = &expiries->slots[hash % SLOTS];
-    *slot = (cake__expired_key_t){hash, now_ms, cake__max_u64(slot->displaced_ms, slot->expired_ms)};
+    cake__expiry_set_t *set = &expiries->sets[hash % SETS];
+    set->displaced_ms = cake__max_u64(set->displaced_ms, set->keys[set->oldest].expired_ms);
+    set->keys[set->oldest].hash = hash;
+    set->keys[set->oldest].expired_ms = now_ms;
+    set->oldest = (set->oldest + 1) % WAYS;
 }
 
 /* A time beyond the tolerance comes from a clock that has been set back since. */
@@ -76,7 +86,10 @@ bool cake__has_expired_later(const cake__runner_t *runner, cake_slice_t key)
         return false;
     const unsigned db = cake__swaps_origin(&runner->shard_state.invocation.swaps, runner->direct.db);
     const uint64_t hash = cake__key_hash(db, key);
-    const cake__expired_key_t slot = expiries->slots == NULL ? (cake__expired_key_t){0} : expiries->slots[hash % SLOTS];
-    return is_later(runner, expiries->unknown_ms) || is_later(runner, slot.displaced_ms) ||
-           (slot.hash == hash && is_later(runner, slot.expired_ms));
+    const cake__expiry_set_t *set = expiries->sets == NULL ? NULL : &expiries->sets[hash % SETS];
+    for (size_t i = 0; set != NULL && i < WAYS; i++) {
+        if (set->keys[i].hash == hash && is_later(runner, set->keys[i].expired_ms))
+            return true;
+    }
+    return is_later(runner, expiries->unknown_ms) || (set != NULL && is_later(runner, set->displaced_ms));
 }
