@@ -485,6 +485,18 @@ static void a_script_can_be_killed_between_its_rounds(void **state)
     close_fixture(&fixture);
 }
 
+static void a_script_that_alternates_between_keys_needs_little_memory(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    test_pipeline_t *pipeline =
+        start_script(&fixture, "for i=1,9000 do R('GET','{'..own..'}'..string.rep(i%2,1000)) end return 1");
+    for (; !pipeline->is_done; wait_ms(&fixture.site.test, 1))
+        assert_in_range(state_on(&fixture, 2)->invocation.keys.len, 0, 5u << 20);
+    assert_replies(&fixture.site, pipeline, ":1;");
+    close_fixture(&fixture);
+}
+
 static void an_older_node_and_the_cluster_port_keep_the_error(void **state)
 {
     static const char error[] = "-CROSSSLOT a script or SORT has used a k;";
@@ -538,6 +550,7 @@ int main(void)
         cmocka_unit_test(expiries_refuse_no_other_keys_and_none_is_forgotten),
         cmocka_unit_test(a_full_shard_rejects_the_whole_script),
         cmocka_unit_test(a_script_can_be_killed_between_its_rounds),
+        cmocka_unit_test(a_script_that_alternates_between_keys_needs_little_memory),
         cmocka_unit_test(an_older_node_and_the_cluster_port_keep_the_error),
         cmocka_unit_test(a_node_that_is_down_with_an_unknown_version_causes_no_error),
     };

@@ -18,7 +18,8 @@
 #define STARVING_MS     20u /* A route that has waited this long reserves its key. */
 #define RESERVED_MS     50u
 #define RESERVED_MAX_MS 4000u
-#define BACKLOG_PIECES  64u /* Commands on moving buckets wait while the target is this many pieces behind. */
+#define RESERVED_BYTES  (4u << 20) /* A unit reserves only the keys of its first uses, up to this size. */
+#define BACKLOG_PIECES  64u        /* Commands on moving buckets wait while the target is this many pieces behind. */
 
 static cake__runner_t *runner_of(const cake__direct_t *direct)
 {
@@ -99,6 +100,12 @@ static void record_key(cake__runner_t *runner, cake_slice_t key)
 {
     cake__invocation_t *invocation = &runner->shard_state.invocation;
     cake__buf_t *keys = &invocation->keys;
+    if (invocation->envelope.verb != CAKE__VERB_PREPARE && keys->len >= RESERVED_BYTES)
+        return;
+    if (keys->len >= CAKE__EFFECTS_MAX) {
+        cake__txn_refuse(&runner->context.txn, "the names of the keys that the transaction uses exceed 256 MiB");
+        return;
+    }
     if (keys->len > 0) {
         cake__reader_t last = cake__reader(keys->data + invocation->last_key_at, keys->len - invocation->last_key_at);
         if (cake__get_u8(&last) == runner->direct.db && cake__slice_equal(cake__get_string(&last, SIZE_MAX), key))
