@@ -169,6 +169,11 @@ bool cake__store_lacks(const cake_store_t *store, cake__feature_t feature, char 
     return cake__replicas_lack(store, feature, out);
 }
 
+bool cake__store_may_ask(const cake_store_t *store, cake__feature_t feature)
+{
+    return cake__replicas_may_be_asked(store, feature);
+}
+
 void cake__store_flush_to(const cake__peer_view_t *view)
 {
     cake__peer_flush_urgent(view->peer);

@@ -77,6 +77,9 @@ bool cake__store_understands(const cake_store_t *store, cake__feature_t feature)
 /* Returns the opposite, and describes a node that lacks the feature. */
 #define CAKE__STORE_LACKING_TEXT 128u
 bool cake__store_lacks(const cake_store_t *store, cake__feature_t feature, char out[CAKE__STORE_LACKING_TEXT]);
+/* Returns whether no replica is known to lack a feature. Use it only for a request that an older node rejects as a
+ * whole, and never for anything that is stored or replicated. */
+bool cake__store_may_ask(const cake_store_t *store, cake__feature_t feature);
 /* Sends the writes that are queued for the peer without waiting for a full batch. */
 void cake__store_flush_to(const cake__peer_view_t *view);
 

@@ -14,16 +14,15 @@
 
 /* A member without a store counts once it has sent a message of one. For the moment until its version is here, a later
  * one is taken to understand all: else each node that joins would interrupt what takes all replicas. */
-static const cake__peer_t *find_lacking(const cake_store_t *store, cake__feature_t feature)
+static const cake__peer_t *find_lacking(const cake_store_t *store, cake__feature_t feature, bool must_be_known)
 {
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
         const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
         bool counts = cake__peer_counts(peer) && (peer->is_replica || peer->has_store);
         bool is_joining = cake__peer_awaits_version(peer) && cake__peer_is_there(peer);
-        /* Commands must not fail with CROSSSLOT because a node is down. A leader of an older version rejects them. */
-        bool is_excused = feature == CAKE__FEATURE_CROSS_SHARD && peer->version.text[0] == '\0';
-        if (counts && !is_joining && !is_excused && !cake__peer_understands(peer, feature))
+        bool is_unknown = peer->version.text[0] == '\0';
+        if (counts && !is_joining && !(must_be_known && is_unknown) && !cake__peer_understands(peer, feature))
             return peer;
     }
     return NULL;
@@ -31,7 +30,12 @@ static const cake__peer_t *find_lacking(const cake_store_t *store, cake__feature
 
 bool cake__replicas_understand(const cake_store_t *store, cake__feature_t feature)
 {
-    return cake__version_understands(&store->node->version, feature) && find_lacking(store, feature) == NULL;
+    return cake__version_understands(&store->node->version, feature) && find_lacking(store, feature, false) == NULL;
+}
+
+bool cake__replicas_may_be_asked(const cake_store_t *store, cake__feature_t feature)
+{
+    return cake__version_understands(&store->node->version, feature) && find_lacking(store, feature, true) == NULL;
 }
 
 bool cake__replicas_lack(const cake_store_t *store, cake__feature_t feature, char out[CAKE__LACKING_TEXT])
@@ -39,7 +43,7 @@ bool cake__replicas_lack(const cake_store_t *store, cake__feature_t feature, cha
     const cake__version_t *version = &store->node->version;
     uint16_t node_id = cake_node_id(store->node);
     if (cake__version_understands(version, feature)) {
-        const cake__peer_t *peer = find_lacking(store, feature);
+        const cake__peer_t *peer = find_lacking(store, feature, false);
         if (peer == NULL)
             return false;
         version = &peer->version;

@@ -12,6 +12,10 @@ bool cake__peer_understands(const cake__peer_t *peer, cake__feature_t feature);
 bool cake__peer_awaits_version(const cake__peer_t *peer);
 /* Whether this node and all replicas understand the feature. */
 bool cake__replicas_understand(const cake_store_t *store, cake__feature_t feature);
+/* Returns whether no replica is known to lack the feature. The answer suffices only for a request that an older node
+ * rejects as a whole, because that rejection supplies what is unknown. Anything that is stored or replicated needs the
+ * function above. */
+bool cake__replicas_may_be_asked(const cake_store_t *store, cake__feature_t feature);
 /* Which one does not, for a message: "node 3 (0.1.0) does not support versions: ...". False: there is none. */
 #define CAKE__LACKING_TEXT 128u
 bool cake__replicas_lack(const cake_store_t *store, cake__feature_t feature, char out[CAKE__LACKING_TEXT]);

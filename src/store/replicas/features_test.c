@@ -82,6 +82,7 @@ static void a_replica_that_is_away_counts_as_what_it_was(void **state)
     cluster_crash(&cluster, 3);
     restart_as(&cluster, 1, false);
     assert_lacking(&cluster, 1, "node 3 (0.1.0) does not support versions: upgrade that node");
+    assert_false(cake__replicas_may_be_asked(cluster.members[1].store, CAKE__FEATURE_TELLS));
     restart_as(&cluster, 3, false);
     assert_true(understand(&cluster, 1));
     for (int i = 1; i <= 3; i++)
@@ -130,6 +131,7 @@ static void a_version_that_an_older_node_left_behind_does_not_count(void **state
     assert_int_equal(storage->ops->write(storage, &batch), 0);
     cluster_start(&cluster, 1);
     assert_lacking(&cluster, 1, "node 2 (version unknown) does not support versions: upgrade that node");
+    assert_true(cake__replicas_may_be_asked(cluster.members[1].store, CAKE__FEATURE_TELLS));
     cluster_close(&cluster);
 }
 

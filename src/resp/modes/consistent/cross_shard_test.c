@@ -519,7 +519,7 @@ static void a_node_that_is_down_with_an_unknown_version_causes_no_error(void **s
     cluster_cut_off(&fixture.site.test.voting.cluster, 3, true);
     wait_ms(&fixture.site.test, 10000);
     cake__peer_find(store, 3)->version = (cake__version_t){0};
-    assert_false(cake__store_understands(store, CAKE__FEATURE_PIPELINES));
+    assert_false(cake__store_understands(store, CAKE__FEATURE_CROSS_SHARD));
     assert_script(&fixture, "return R('INCR',far)", ":1;");
     test_close(&fixture.site.test);
 }

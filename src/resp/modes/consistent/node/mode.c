@@ -6,7 +6,7 @@
 const char *cake__consistent_queue_rejection(const cake__resp_call_t *call)
 {
     const cake__session_t *session = cake__session_of(call);
-    if (!session->is_cluster && cake__store_understands(session->context->store, CAKE__FEATURE_CROSS_SHARD))
+    if (!session->is_cluster && cake__store_may_ask(session->context->store, CAKE__FEATURE_CROSS_SHARD))
         return NULL;
     return cake__sharding_rejection(call->command, call->argv, call->argc, CAKE__IN_TRANSACTION);
 }

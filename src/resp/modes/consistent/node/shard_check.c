@@ -285,7 +285,7 @@ static void use_data(unit_t *unit, const words_t *words, cake__nesting_t nesting
 /* While a node is too old for commands across shards, SWAPDB and most commands on several slots are rejected. */
 static const char *find_rejection(const unit_t *unit, const words_t *words, cake__nesting_t nesting)
 {
-    if (!concerns_db(unit, words) || cake__store_understands(unit->context->store, CAKE__FEATURE_CROSS_SHARD))
+    if (!concerns_db(unit, words) || cake__store_may_ask(unit->context->store, CAKE__FEATURE_CROSS_SHARD))
         return NULL;
     return cake__sharding_rejection(words->command, words->argv, words->argc, nesting);
 }

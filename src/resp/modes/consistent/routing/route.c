@@ -509,7 +509,7 @@ cake__routing_t *cake__route_new(cake__consistent_t *consistent, const cake__ite
     route->trail.alloc = route->scripts.alloc = route->request.alloc = route->maps.alloc = alloc;
     route->slots.alloc = route->uses.alloc = route->hosting.scripts.alloc = route->hosting.bytes.alloc = alloc;
     route->hosting.transcript.alloc = route->hosting.reserved.alloc = route->hosting.new_owners.alloc = alloc;
-    route->knows_hosts = cake__store_understands(consistent->store, CAKE__FEATURE_CROSS_SHARD);
+    route->knows_hosts = cake__store_may_ask(consistent->store, CAKE__FEATURE_CROSS_SHARD);
     route->may_cross = route->knows_hosts && !item->has_one_db;
     init_part(&route->spare, route, CAKE__HOME);
     cake__list_init(&route->link);
