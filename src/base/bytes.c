@@ -55,19 +55,19 @@ void cake__put_string(cake__buf_t *buf, cake_slice_t text)
 
 uint64_t cake__get_varint(cake__reader_t *reader)
 {
-    uint64_t value = 0;
-    if (reader->err == 0 && reader->at < reader->end && *reader->at < 0x80)
+    const uint8_t *at = reader->at;
+    if (reader->err == 0 && at < reader->end && *at < 0x80)
         return *reader->at++;
-    for (unsigned shift = 0; shift < 64; shift += 7) {
-        uint8_t byte = cake__get_u8(reader);
-        uint64_t part = (uint64_t)(byte & 0x7f) << shift;
-        bool overflows = part >> shift != (byte & 0x7f);
-        bool is_padded = byte == 0 && shift > 0;
-        if (reader->err != 0 || overflows || is_padded)
+    uint64_t value = 0;
+    for (unsigned shift = 0; reader->err == 0 && at < reader->end && shift < 64; shift += 7) {
+        const uint8_t byte = *at++;
+        value |= (uint64_t)(byte & 0x7f) << shift;
+        if (byte >= 0x80)
+            continue;
+        if (byte == 0 || (shift == 63 && byte > 1)) /* The number is padded, or overflows. */
             break;
-        value |= part;
-        if (byte < 0x80)
-            return value;
+        reader->at = at;
+        return value;
     }
     reader->err = CAKE_EPARSE;
     reader->at = reader->end;
