@@ -78,6 +78,12 @@ static void check_voters(cake__assessment_t *assessment, const cake_group_state_
                                 "Group %s has no leader and is unavailable, because only %u of %u voters are up.\n"
                                 "%s. If the majority is permanently lost, run: datacake recover",
                                 name, quorum.up, quorum.voters, cake__phrase_revival(assessment->node, &down).text);
+    } else if (down.count > 0 && state->lacks_majority) {
+        cake__assessment_report(assessment, leaderless,
+                                "Group %s has no leader and is unavailable, because its voters were changing, and it "
+                                "needs a majority of both the old and the new voters.\n"
+                                "%s. If the majority is permanently lost, run: datacake recover",
+                                name, cake__phrase_revival(assessment->node, &down).text);
     } else if (state->leader == 0) {
         cake__assessment_report(assessment, leaderless,
                                 "Group %s has no leader and is unavailable, although %u of %u voters are up.\n"

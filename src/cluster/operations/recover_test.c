@@ -1,9 +1,11 @@
 /* These tests cover the recovery of a cluster that has lost a majority, a group, or the uniqueness of a group.
  * ctest: no-tsan: the simulated cluster has no threads */
+#include "cluster/health/health_test.h"
 #include "cluster/operations/operation.h"
 #include "cluster/operations/recover_test.h"
 #include "cluster/shard_port.h"
 #include "group/remote/remote.h"
+#include "group/replica.h"
 #include "node/identity.h"
 
 #include <inttypes.h>
@@ -36,6 +38,32 @@ static void assert_serving(test_cluster_t *test, int id, int64_t count)
     assert_register(&test->voting, id, "lock", "held");
     assert_text(&test->voting.cluster, id, "doc", "old");
     assert_int_equal(put_text(&test->voting.cluster, id, "new", "new", CAKE_QUORUM), 0);
+}
+
+static int remove_node_3(void *arg)
+{
+    cake__group_replica_t *replica = arg;
+    cake__raft_config_t next = replica->raft.config;
+    for (unsigned i = 0; i < next.count; i++) {
+        if (cake__raft_node_of(next.members[i].id) == 3)
+            next.new_voters &= (cake__raft_set_t)~cake__raft_bit(i);
+    }
+    return cake__replica_step(replica, (cake__raft_event_t){CAKE__RAFT_RECONFIGURE, .config = &next});
+}
+
+/* The voters change from 1, 2 and 3 to 1 and 2. Two of the three old voters survive, but only one new voter. */
+static void a_change_of_voters_that_cannot_end_is_reported_and_recovered(void **state)
+{
+    test_cluster_t test = {0};
+    open_with_data(&test, 3);
+    cake__group_replica_t *leader = group_on(&test, 1, "g")->replica;
+    crash_node(&test, 2);
+    assert_int_equal(cake__run_on_loop(leader->group->groups->env, remove_node_3, leader), 0);
+    wait_ms(&test, 30000);
+    assert_finding(&test, 1, "group_no_leader", "a majority of both the old and the new voters");
+    recover(&test, 1, true, 0, 0, "\"g\" continues");
+    assert_int_equal(add(&test, 3), 6);
+    test_close(&test);
 }
 
 static void one_of_three_nodes_continues_after_the_confirmation(void **state)
@@ -673,6 +701,7 @@ static void a_partition_while_a_split_ends_causes_no_rescue(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_change_of_voters_that_cannot_end_is_reported_and_recovered),
         cmocka_unit_test(one_of_three_nodes_continues_after_the_confirmation),
         cmocka_unit_test(a_losing_descriptor_does_not_stop_a_recovery),
         cmocka_unit_test(a_group_that_has_kept_its_majority_drops_the_removed_nodes),
