@@ -67,6 +67,12 @@ void cake__group_client_allow_drop(cake_group_t *group, cake__group_abandoned_fn
     call->is_abandoned = is_abandoned;
 }
 
+void cake__group_client_allow_delay(cake_group_t *group, uint8_t slack_ms)
+{
+    CAKE_ASSERT(!cake__list_is_empty(&group->client.arrivals));
+    call_of(group->client.arrivals.prev)->slack_ms = slack_ms;
+}
+
 static void answer_call(cake__group_call_t *call, int err, cake_slice_t result)
 {
     const cake_group_fn fn = call->fn;
@@ -287,6 +293,20 @@ static bool is_gathering(cake_group_t *group, const cake__group_queue_t *queue)
     return count_calls(queue, gathering->count) < gathering->count && !cake__group_is_due(group, gathering->until_ns);
 }
 
+/* Returns whether no request is in flight, and all calls still have slack. */
+static bool awaits_company(cake_group_t *group, const cake__group_queue_t *queue)
+{
+    uint64_t due_ns = CAKE_NEVER;
+    for (cake__list_t *link = queue->calls.prev; link != &queue->calls; link = link->prev) {
+        const cake__group_call_t *call = call_of(link);
+        if (queue->sequence != 0 || call->slack_ms == 0)
+            return false;
+        const uint64_t called_ns = call->deadline_ns - group->groups->options.timeout_ms * CAKE_NS_PER_MS;
+        due_ns = cake__min_u64(due_ns, called_ns + call->slack_ms * CAKE_NS_PER_MS);
+    }
+    return !cake__group_is_due(group, due_ns);
+}
+
 /* Adds the first calls that are not in flight to a new request. */
 static void add_calls(cake__group_queue_t *queue, uint64_t most)
 {
@@ -498,7 +518,8 @@ static void send_request(cake_group_t *group, cake__group_request_kind_t kind, c
             advance_window(group, queue, leader);
         return;
     }
-    if (kind == CAKE__GROUP_EXECUTE && (term < queue->sent_term || is_gathering(group, queue)))
+    if (kind == CAKE__GROUP_EXECUTE &&
+        (term < queue->sent_term || awaits_company(group, queue) || is_gathering(group, queue)))
         return;
     /* A leader of an earlier version cannot tell which calls of a window have run. */
     if (queue->window_end != 0 && cake__downgrade_rejects_windows(leader)) {

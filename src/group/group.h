@@ -55,6 +55,7 @@ typedef struct cake__group_call {
     cake__group_request_kind_t kind;
     uint32_t len;
     bool ends_request; /* The call is the last one of a request in flight. */
+    uint8_t slack_ms;  /* The call waits this long for another call, with which it can share a request. */
     bool is_repeated;  /* The call has run in a window without effects, and waits to be sent again. */
     uint8_t data[];
 } cake__group_call_t;
@@ -334,6 +335,8 @@ void cake__group_call_finish(cake__group_call_t *call, cake_slice_t result);
 /* Lets the group drop the call that the event loop thread has just started, if is_abandoned returns true. The call then
  * fails with CAKE_ENOTENOUGHNODES, or with CAKE_EUNCERTAIN if it has been sent before. */
 void cake__group_client_allow_drop(cake_group_t *group, cake__group_abandoned_fn is_abandoned);
+/* Lets the call that the event loop thread has just started wait for a further call, so that both share a log entry. */
+void cake__group_client_allow_delay(cake_group_t *group, uint8_t slack_ms);
 void cake__group_client_advance(cake_group_t *group);
 /* Returns the number of the first request of this kind that is in flight, or 0. */
 uint64_t cake__group_client_sequence(const cake_group_t *group, cake__group_request_kind_t kind);

@@ -41,13 +41,6 @@ static void run_smove(cake__resp_call_t *call)
     cake__reply_integer(&call->reply, exists);
 }
 
-static void narrow_smove(const cake__resp_call_t *call, cake_slice_t key, cake__excerpt_t *excerpt)
-{
-    excerpt->has_string = false;
-    excerpt->ends = 1;
-    cake__put_string(&excerpt->names, call->argv[3]);
-}
-
 static void run_smembers(cake__resp_call_t *call)
 {
     cake__reply_all(call, CAKE__KEY_SET, NULL, CAKE__WITH_NAMES | CAKE__AS_SET);
@@ -112,8 +105,7 @@ const cake__command_t cake__set_commands[] = {
      {KEY(1, KEY_RO | KEY_ACCESS)}, "key member...", "Checks which members a set has."},
     {"smove", run_smove, 4, CMD_WRITE | CMD_ALLOW_OOM | CMD_FAST | CMD_ATOMIC | CMD_VALIDATED, GROUP_SET,
      {KEY(1, KEY_RW | KEY_ACCESS | KEY_DELETE), KEY(2, KEY_RW | KEY_INSERT)},
-     "source destination member", "Moves a member to another set.",
-     .narrow_excerpt = narrow_smove},
+     "source destination member", "Moves a member to another set."},
     {"spop", run_spop, -2, CMD_WRITE | CMD_ALLOW_OOM | CMD_FAST | CMD_ATOMIC, GROUP_SET,
      {KEY(1, KEY_RW | KEY_ACCESS | KEY_DELETE)}, "key [count]", "Pops members at random."},
     {"srandmember", run_srandmember, -2, CMD_READONLY, GROUP_SET, {KEY(1, KEY_RO | KEY_ACCESS)},

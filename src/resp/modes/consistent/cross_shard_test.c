@@ -1,6 +1,8 @@
 /* These tests run commands and scripts across three shards, and interfere between their rounds. Node 1 has the client,
  * and the shard of node 2 is the host. tests/redis/cross_shard_test.py compares the results of all commands. */
+#include "group/replica.h"
 #include "node/features.h"
+#include "resp/acl/users.h"
 #include "resp/modes/consistent/routes_test.h"
 #include "resp/modes/consistent/routing/route_parts.h"
 #include "store/frontend.h"
@@ -11,6 +13,7 @@ typedef struct {
     test_key_t own, far, other; /* The first key is on the host, and the others are on the shard of node 3. */
     unsigned rounds;            /* The latest pipeline has needed so many rounds, and a transcript of this size. */
     size_t transcript_len;
+    unsigned wasted_prepares;
 } fixture_t;
 
 static void open_fixture(fixture_t *fixture)
@@ -45,6 +48,7 @@ static void finish(fixture_t *fixture, test_pipeline_t *pipeline, const char *re
     while (!pipeline->is_done) {
         if (pipeline->route != NULL) {
             fixture->rounds = pipeline->route->hosting.rounds;
+            fixture->wasted_prepares = pipeline->route->hosting.wasted_prepares;
             fixture->transcript_len = cake__max_u64(fixture->transcript_len, pipeline->route->hosting.transcript.len);
         }
         wait_ms(&fixture->site.test, 1);
@@ -140,10 +144,147 @@ static void a_command_moves_only_the_members_that_it_needs(void **state)
     assert_script(&fixture, "return {R('LMOVE',far,own,'LEFT','LEFT'),R('LMOVE',own,far,'LEFT','RIGHT'),R('LLEN',far)}",
                   "*3$11$11:3000;");
     assert_in_range(fixture.transcript_len, 1, 1000);
-    assert_script(&fixture, "R('SADD',own,7,0) return {R('SINTER',other,own),R('SMOVE',other,own,9),R('DEL',own,far)}",
-                  "*3*1$17:1:2;");
+    assert_script(&fixture, "return {R('BLMOVE',far,own,'RIGHT','LEFT',0),R('LLEN',far)}", "*2$11:2999;");
+    assert_in_range(fixture.transcript_len, 1, 1000);
+    assert_script(
+        &fixture,
+        "R('DEL',own) R('SADD',own,7,0) return {R('SINTER',other,own),R('SMOVE',other,own,9),R('DEL',own,far)}",
+        "*3*1$17:1:2;");
     assert_in_range(fixture.transcript_len, 1, 1000);
     close_fixture(&fixture);
+}
+
+static void moves_on_the_same_keys_share_their_rounds(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    assert_script(&fixture, "for i=1,200 do R('RPUSH',far,i) R('SADD',other,i) end return 1", ":1;");
+    move_nodes_apart(&fixture.site);
+    assert_script(&fixture, "for i=1,200 do R('RPOPLPUSH',far,own) end return R('LRANGE',own,0,1)", "*2$11$12;");
+    assert_in_range(fixture.rounds, 2, 16);
+    assert_script(&fixture, "for i=1,200 do R('LMOVE',own,far,'LEFT','RIGHT') end return R('LINDEX',far,-1)", "$3200;");
+    assert_in_range(fixture.rounds, 1, 2);
+    assert_script(&fixture, "for i=1,200 do R('SMOVE',other,own,i) end return R('SCARD',own)", ":200;");
+    assert_int_equal(fixture.rounds, 1);
+    assert_script(&fixture, "R('DEL',own) return R('RPOPLPUSH',far,own)", "$3200;");
+    assert_int_equal(fixture.wasted_prepares, 0);
+    assert_script(&fixture, "return R('DEL',own,far,other,far)", ":2;");
+    assert_int_equal(fixture.rounds, 1);
+    close_fixture(&fixture);
+}
+
+static void a_move_to_another_type_changes_nothing(void **state)
+{
+    static const char error[] = "-WRONGTYPE Operation against a key holdi;";
+    fixture_t fixture;
+    open_fixture(&fixture);
+    assert_script(&fixture, "R('RPUSH',own,1) return R('SADD',far,1)", ":1;");
+    assert_script(&fixture, "return redis.pcall('LMOVE',own,far,'LEFT','LEFT')", error);
+    assert_script(&fixture, "return redis.pcall('LMOVE',far,own,'LEFT','LEFT')", error);
+    assert_script(&fixture, "return redis.pcall('SMOVE',far,own,1)", error);
+    assert_script(&fixture, "return redis.pcall('SMOVE',own,far,1)", error);
+    assert_script(&fixture, "return redis.pcall('LMOVE',own,other,'LEFT','UP')", "-ERR syntax error;");
+    assert_script(&fixture, "return {R('SMOVE',other,own,1),R('RPOPLPUSH',other,far)}", "*2:0$-1;");
+    assert_script(&fixture, "return {R('LLEN',own),R('SCARD',far),R('EXISTS',other)}", "*3:1:1:0;");
+    close_fixture(&fixture);
+}
+
+static void a_user_needs_no_right_to_the_steps_of_a_command(void **state)
+{
+    fixture_t fixture;
+    cake__buf_t permissions = {.alloc = &cake__libc_alloc}, ticket = permissions;
+    cake__put_string(&permissions, S("-@all +rpoplpush"));
+    cake__put_string(&permissions, S("~*"));
+    cake__put_string(&permissions, S(""));
+    cake__acl_put_ticket(&ticket, S("worker"), cake__buf_slice(&permissions));
+    open_fixture(&fixture);
+    assert_script(&fixture, "return R('RPUSH',own,7)", ":1;");
+    test_pipeline_t *pipeline = new_pipeline(&fixture.site);
+    pipeline->item.user = cake__buf_slice(&ticket);
+    queue_command(pipeline, "RPOPLPUSH %s %s", fixture.own.text, fixture.far.text);
+    assert_replies(&fixture.site, pipeline, "$17;");
+    assert_script(&fixture, "return {R('LLEN',own),R('LLEN',far)}", "*2:0:1;");
+    cake__buf_free(&permissions);
+    cake__buf_free(&ticket);
+    close_fixture(&fixture);
+}
+
+static void a_check_that_has_succeeded_is_guessed_to_succeed_again(void **state)
+{
+    static const char script[] = "if R('EXISTS',KEYS[1],far)==2 then return R('INCR',other) end return R('GET',own)";
+    static const unsigned rounds[] = {2, 1};
+    fixture_t fixture;
+    char reply[16];
+    open_fixture(&fixture);
+    assert_script(&fixture, "R('SET',own,0) return R('SET',far,0)", "+OK;");
+    move_nodes_apart(&fixture.site);
+    for (unsigned i = 0; i < CAKE_COUNT_OF(rounds); i++) {
+        (void)snprintf(reply, sizeof reply, ":%u;", i + 1);
+        assert_script(&fixture, script, reply);
+        assert_int_equal(fixture.rounds, rounds[i]);
+    }
+    assert_script(&fixture, "return R('DEL',far)", ":1;");
+    assert_script(&fixture, script, "$10;");
+    assert_script(&fixture, script, "$10;");
+    assert_int_equal(fixture.rounds, 1);
+    close_fixture(&fixture);
+}
+
+static void a_script_that_stops_after_a_guess_is_not_prepared(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    assert_script(&fixture, "return R('SET',far,'x')", "+OK;");
+    move_nodes_apart(&fixture.site);
+    test_pipeline_t *pipeline = new_pipeline(&fixture.site);
+    queue_command(pipeline, "MULTI");
+    queue_command(pipeline, "INCR %s", fixture.own.text);
+    queue_script(&fixture, pipeline, "if R('GET',far) then return R('INCR',other) end");
+    queue_command(pipeline, "EXEC");
+    start_pipeline(pipeline);
+    finish(&fixture, pipeline, "*2:1:1;");
+    assert_int_equal(fixture.rounds, 2);
+    assert_int_equal(fixture.wasted_prepares, 0);
+    close_fixture(&fixture);
+}
+
+static uint64_t count_entries(const fixture_t *fixture)
+{
+    return shard_led_by(&fixture->site, 2, 2)->executor.group->replica->applied +
+           shard_led_by(&fixture->site, 3, 3)->executor.group->replica->applied;
+}
+
+/* The transactions follow each other with this pause. The shard that prepares gets the message. */
+static void check_entries(uint64_t pause_ms, bool publishes, uint64_t each)
+{
+    enum { COUNT = 50 };
+    fixture_t fixture;
+    open_fixture(&fixture);
+    const uint64_t entries = count_entries(&fixture);
+    for (int i = 0; i < COUNT; i++) {
+        test_pipeline_t *pipeline = new_pipeline(&fixture.site);
+        queue_command(pipeline, "MULTI");
+        queue_command(pipeline, "MSET %s 1 %s 1", fixture.own.text, fixture.far.text);
+        queue_command(pipeline, "%s news", publishes ? "PUBLISH 1" : "ECHO");
+        queue_command(pipeline, "EXEC");
+        (void)finish_pipeline(&fixture.site, pipeline);
+        assert_memory_equal(pipeline->replies, "*2+OK", strlen("*2+OK"));
+        free_pipeline(pipeline);
+        wait_ms(&fixture.site.test, pause_ms);
+    }
+    assert_in_range(count_entries(&fixture) - entries, each * COUNT - COUNT / 5, each * COUNT + COUNT / 5);
+    close_fixture(&fixture);
+}
+
+static void the_end_of_a_transaction_shares_the_entries_of_the_next_one(void **state)
+{
+    check_entries(0, false, 2);
+    check_entries(5, false, 3);
+}
+
+static void the_commit_of_a_message_is_not_delayed(void **state)
+{
+    check_entries(0, true, 3);
 }
 
 static void each_run_draws_the_same_random_numbers(void **state)
@@ -531,6 +672,13 @@ int main(void)
         cmocka_unit_test(a_loop_that_pops_needs_few_rounds),
         cmocka_unit_test(a_script_that_never_repeats_its_calls_fails_early),
         cmocka_unit_test(a_command_moves_only_the_members_that_it_needs),
+        cmocka_unit_test(moves_on_the_same_keys_share_their_rounds),
+        cmocka_unit_test(a_move_to_another_type_changes_nothing),
+        cmocka_unit_test(a_user_needs_no_right_to_the_steps_of_a_command),
+        cmocka_unit_test(a_check_that_has_succeeded_is_guessed_to_succeed_again),
+        cmocka_unit_test(a_script_that_stops_after_a_guess_is_not_prepared),
+        cmocka_unit_test(the_end_of_a_transaction_shares_the_entries_of_the_next_one),
+        cmocka_unit_test(the_commit_of_a_message_is_not_delayed),
         cmocka_unit_test(each_run_draws_the_same_random_numbers),
         cmocka_unit_test(a_guess_can_neither_loop_nor_fail),
         cmocka_unit_test(a_script_keeps_its_writes_after_an_error),

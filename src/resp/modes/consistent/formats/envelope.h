@@ -163,6 +163,7 @@ typedef enum cake__verdict_note {
     CAKE__HAS_ROAMED = 1 << 0,  /* A command has left the slot of its declared keys. The encoding includes script_id. */
     CAKE__HAS_CALLED = 1 << 1,  /* The result of the host depends on the results of its transcript. */
     CAKE__IS_RESERVED = 1 << 2, /* The key is not locked, but a transaction with a host has reserved it. */
+    CAKE__HAS_MESSAGES = 1 << 3, /* The commit of the prepared item will publish messages or keyspace events. */
 } cake__verdict_note_t;
 
 typedef struct cake__shard_verdict {

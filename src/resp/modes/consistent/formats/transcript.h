@@ -24,6 +24,7 @@
 /* Each comment lists the arguments, and after the arrow the result. */
 typedef enum cake__remote_kind {
     CAKE__REMOTE_COMMAND, /* u8 protocol, a command in RESP -> the reply */
+    CAKE__REMOTE_STEP,    /* The same, for a piece of a command that the host has already admitted (leader/steps.c) */
     /* The command covers a database, so all shards run it. The key is empty unless it covers all databases.
      * u8 protocol, the command -> for each shard: the seed of its key table as a varint, the reply as a string */
     CAKE__REMOTE_DATABASE,
@@ -48,7 +49,7 @@ typedef struct cake__remote_call {
 typedef struct cake__host_report {
     bool has_writes;      /* The unit writes or publishes, or it needs the locks of whole shards. */
     bool has_matched;     /* The run has made exactly the calls of the transcript. */
-    bool is_doubtful;     /* The run has guessed the value of a copy, or has been cut off. */
+    bool is_doubtful;     /* The next run will probably make other calls. */
     uint64_t certain_len; /* The calls in this many bytes do not depend on a guessed result. */
     uint64_t local_uses;  /* So many commands have used keys of the host. */
     uint64_t clock_ms;    /* The run has used this time. */

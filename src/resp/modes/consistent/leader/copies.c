@@ -19,11 +19,6 @@ typedef struct {
     cake__buf_t events;
 } copy_t;
 
-static cake__host_run_t *host_of(cake__runner_t *runner)
-{
-    return &runner->shard_state.host;
-}
-
 static cake_slice_t key_of(const copy_t *copy)
 {
     return cake__slice(copy->name.data + 1, copy->name.len - 1);
@@ -59,8 +54,7 @@ static void find_overwritten_keys(cake__host_run_t *host)
     const cake__key_spec_t *specs = call->command->keys;
     size_t target = 0;
     host->only_overwritten = cake__slice(NULL, 0);
-    host->overwrites_all =
-        call->command->spread == SPREAD_SUM || ((specs[0].flags & KEY_OW) != 0 && specs[1].first == 0);
+    host->overwrites_all = (specs[0].flags & KEY_OW) != 0 && specs[1].first == 0;
     if (host->overwrites_all || cake__has_flag(call, CMD_ANY_KEY) || ((specs[0].flags | specs[1].flags) & KEY_OW) == 0)
         return;
     for (size_t at = 0; target == 0 && (at = cake__next_key(call, at)) != 0;)
@@ -74,7 +68,7 @@ static void find_overwritten_keys(cake__host_run_t *host)
 static cake_slice_t call_for_copy(cake__runner_t *runner, cake_slice_t key, const cake__excerpt_t *excerpt,
                                   cake__buf_t *encoded)
 {
-    cake__host_run_t *host = host_of(runner);
+    cake__host_run_t *host = cake__host_of(runner);
     cake__buf_clear(encoded);
     cake__put_u8(encoded, excerpt->has_string);
     cake__put_varint(encoded, excerpt->ends);
@@ -89,7 +83,7 @@ static cake_slice_t call_for_copy(cake__runner_t *runner, cake_slice_t key, cons
 
 static uint64_t count_members(cake__runner_t *runner, cake_slice_t key)
 {
-    if (cake__shard_state_owns(&runner->shard_state, runner->direct.db, cake__bucket_of(key))) {
+    if (!cake__host_is_foreign(runner, key)) {
         const cake__object_t *object = cake__direct_peek(&runner->context.txn, key);
         return object == NULL || object->kind == CAKE__KEY_STRING ? 0 : cake__object_members(object).count;
     }
@@ -103,7 +97,7 @@ static uint64_t count_members(cake__runner_t *runner, cake_slice_t key)
 /* All keys of a command have the same filters. */
 static void choose_filter(cake__runner_t *runner, const cake__excerpt_t *excerpt)
 {
-    cake__host_run_t *host = host_of(runner);
+    cake__host_run_t *host = cake__host_of(runner);
     bool is_known = true;
     host->filter = excerpt->filters;
     host->filter_size = UNKNOWN_SIZE;
@@ -119,7 +113,7 @@ static void choose_filter(cake__runner_t *runner, const cake__excerpt_t *excerpt
 /* No whole value is requested before the sizes are known. A small set stays whole, and thereby keeps its order. */
 static void apply_filter(cake__runner_t *runner, cake_slice_t key, cake__excerpt_t *excerpt)
 {
-    const cake__host_run_t *host = host_of(runner);
+    const cake__host_run_t *host = cake__host_of(runner);
     cake__txn_t *txn = &runner->context.txn;
     if (host->filter == NULL)
         choose_filter(runner, excerpt);
@@ -138,7 +132,7 @@ static void apply_filter(cake__runner_t *runner, cake_slice_t key, cake__excerpt
 
 static void describe_excerpt(cake__runner_t *runner, cake_slice_t key, cake__excerpt_t *excerpt)
 {
-    const cake__host_run_t *host = host_of(runner);
+    const cake__host_run_t *host = cake__host_of(runner);
     const cake__command_t *command = host->command->command;
     if (host->overwrites_all || (host->only_overwritten.data != NULL && cake__slice_equal(host->only_overwritten, key)))
         *excerpt = (cake__excerpt_t){.ends = 1};
@@ -155,7 +149,7 @@ static void describe_excerpt(cake__runner_t *runner, cake_slice_t key, cake__exc
 /* The owner publishes the events of its keys, so that they keep their order. */
 static void notify(cake__resp_call_t *call, char class, const char *event, cake_slice_t key)
 {
-    copy_t *copy = find_copy(host_of(cake__runner_of(call)), call->txn->direct->db, key);
+    copy_t *copy = find_copy(cake__host_of(cake__runner_of(call)), call->txn->direct->db, key);
     if (copy == NULL) {
         cake__notify(call, class, event, key);
     } else if (cake__is_notified(call, class)) {
@@ -166,7 +160,7 @@ static void notify(cake__resp_call_t *call, char class, const char *event, cake_
 
 static void begin_copies(cake__runner_t *runner)
 {
-    cake__host_run_t *host = host_of(runner);
+    cake__host_run_t *host = cake__host_of(runner);
     cake__direct_t *direct = &runner->direct;
     host->has_copies = host->had_copies = true;
     host->filter = NULL;
@@ -213,7 +207,7 @@ static void free_copy(const cake_alloc_t *alloc, copy_t *copy)
 
 static copy_t *add_copy(cake__runner_t *runner, cake_slice_t key)
 {
-    cake__host_run_t *host = host_of(runner);
+    cake__host_run_t *host = cake__host_of(runner);
     const cake_alloc_t *alloc = runner->context.alloc;
     copy_t *copy = cake__calloc(alloc, 1, sizeof *copy);
     if (copy == NULL)
@@ -233,7 +227,7 @@ static copy_t *add_copy(cake__runner_t *runner, cake_slice_t key)
 
 bool cake__copies_provide(cake__runner_t *runner, cake_slice_t key)
 {
-    cake__host_run_t *host = host_of(runner);
+    cake__host_run_t *host = cake__host_of(runner);
     cake__txn_t *txn = &runner->context.txn;
     if (host->is_guessing || find_copy(host, runner->direct.db, key) != NULL)
         return true;
@@ -264,7 +258,7 @@ static cake__reader_t read_effects(const cake__direct_t *direct, size_t from)
 
 static void call_for_write(cake__runner_t *runner, const copy_t *copy)
 {
-    cake__buf_t *call = &host_of(runner)->call;
+    cake__buf_t *call = &cake__host_of(runner)->call;
     cake__txn_fail(&runner->context.txn, copy->effects.bytes.err != 0 ? copy->effects.bytes.err : copy->events.err);
     cake__remote_call_begin(call, CAKE__REMOTE_WRITE, copy->name.data[0], key_of(copy));
     cake__put_u64(call, copy->hash);
@@ -272,12 +266,12 @@ static void call_for_write(cake__runner_t *runner, const copy_t *copy)
     cake__put_string(call, cake__buf_slice(&copy->effects.bytes));
     cake__put_bytes(call, copy->events.data, copy->events.len);
     (void)cake__host_call(runner);
-    host_of(runner)->report.has_writes = true;
+    cake__host_of(runner)->report.has_writes = true;
 }
 
 void cake__copies_end_command(cake__runner_t *runner)
 {
-    cake__host_run_t *host = host_of(runner);
+    cake__host_run_t *host = cake__host_of(runner);
     const cake__txn_t *txn = &runner->context.txn;
     if (!host->has_copies)
         return;

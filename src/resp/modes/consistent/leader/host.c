@@ -21,9 +21,14 @@ typedef struct cake__prediction {
     size_t repeats; /* The last result may be repeated this often. */
 } cake__prediction_t;
 
-static cake__host_run_t *host_of(cake__runner_t *runner)
+cake__host_run_t *cake__host_of(cake__runner_t *runner)
 {
     return &runner->shard_state.host;
+}
+
+bool cake__host_is_foreign(const cake__runner_t *runner, cake_slice_t key)
+{
+    return !cake__shard_state_owns(&runner->shard_state, runner->direct.db, cake__bucket_of(key));
 }
 
 void cake__host_init(cake__host_run_t *host, const cake_alloc_t *alloc)
@@ -55,7 +60,7 @@ static cake__reader_t read_transcript(const cake__host_run_t *host)
 /* Without memory, the run just has fewer predictions. */
 static void index_predictions(cake__runner_t *runner)
 {
-    cake__host_run_t *host = host_of(runner);
+    cake__host_run_t *host = cake__host_of(runner);
     size_t count = 0;
     for (cake__reader_t reader = read_transcript(host); cake__reader_left(&reader) > 0 && reader.err == 0; count++)
         (void)cake__get_string(&reader, SIZE_MAX);
@@ -96,7 +101,7 @@ static bool is_confirmed(const cake__host_run_t *host)
 
 static bool has_room_for_call(cake__runner_t *runner)
 {
-    const cake__host_run_t *host = host_of(runner);
+    const cake__host_run_t *host = cake__host_of(runner);
     cake__txn_t *txn = &runner->context.txn;
     cake__txn_fail(txn, host->call.err);
     if (host->call_count >= CAKE__REMOTE_CALLS_MAX || host->calls.len + host->call.len > CAKE__REMOTE_BYTES_MAX)
@@ -108,7 +113,7 @@ static bool has_room_for_call(cake__runner_t *runner)
 
 cake_slice_t cake__host_call(cake__runner_t *runner)
 {
-    cake__host_run_t *host = host_of(runner);
+    cake__host_run_t *host = cake__host_of(runner);
     const cake_slice_t call = cake__buf_slice(&host->call);
     cake_slice_t result = {NULL, 0};
     if (has_room_for_call(runner)) {
@@ -137,7 +142,7 @@ cake_slice_t cake__host_call(cake__runner_t *runner)
 static cake_slice_t call_command(cake__runner_t *runner, cake__remote_kind_t kind, cake_slice_t key,
                                  const cake_slice_t *argv, size_t argc, unsigned protocol)
 {
-    const cake__reply_t to = {&host_of(runner)->call, 2};
+    const cake__reply_t to = {&cake__host_of(runner)->call, 2};
     cake__remote_call_begin(to.out, kind, runner->direct.db, key);
     cake__put_u8(to.out, (uint8_t)protocol);
     cake__reply_array(&to, argc);
@@ -146,22 +151,29 @@ static cake_slice_t call_command(cake__runner_t *runner, cake__remote_kind_t kin
     return cake__host_call(runner);
 }
 
-cake_slice_t cake__host_call_owner(cake__txn_t *txn, cake_slice_t key, const cake_slice_t *argv, size_t argc,
-                                   unsigned protocol)
+static cake_slice_t call_for_reply(cake__txn_t *txn, cake__remote_kind_t kind, cake_slice_t key,
+                                   const cake_slice_t *argv, size_t argc, unsigned protocol)
 {
     cake__runner_t *runner = CAKE_CONTAINER_OF(txn->direct, cake__runner_t, direct);
-    host_of(runner)->report.has_writes |= cake__may_write(cake__command_find(&runner->context.runtime.table, argv[0]));
-    const cake_slice_t result = call_command(runner, CAKE__REMOTE_COMMAND, key, argv, argc, protocol);
+    cake__host_of(runner)->report.has_writes |=
+        cake__may_write(cake__command_find(&runner->context.runtime.table, argv[0]));
+    const cake_slice_t result = call_command(runner, kind, key, argv, argc, protocol);
     cake__reader_t reader = cake__reader(result.data, result.len);
     if (result.data != NULL && (cake__reply_take(&reader).len == 0 || !cake__reader_done(&reader)))
         cake__txn_fail(txn, CAKE_EPARSE);
     return txn->err == 0 ? result : cake__slice(NULL, 0);
 }
 
+cake_slice_t cake__host_call_owner(cake__txn_t *txn, cake_slice_t key, const cake_slice_t *argv, size_t argc,
+                                   unsigned protocol)
+{
+    return call_for_reply(txn, CAKE__REMOTE_COMMAND, key, argv, argc, protocol);
+}
+
 bool cake__host_check_watch(cake__runner_t *runner, const cake__key_read_t *watch)
 {
-    cake__remote_call_begin(&host_of(runner)->call, CAKE__REMOTE_WATCH, watch->db, watch->key);
-    cake__key_read_encode(watch, &host_of(runner)->call);
+    cake__remote_call_begin(&cake__host_of(runner)->call, CAKE__REMOTE_WATCH, watch->db, watch->key);
+    cake__key_read_encode(watch, &cake__host_of(runner)->call);
     const cake_slice_t result = cake__host_call(runner);
     return result.len > 0 && *(const uint8_t *)result.data != 0;
 }
@@ -171,25 +183,58 @@ bool cake__host_check_watch(cake__runner_t *runner, const cake__key_read_t *watc
 /* The host lacks the foreign keys, so the guess is the reply for keys that are missing. */
 static void guess_reply(cake__resp_call_t *call)
 {
-    cake__host_run_t *host = host_of(cake__runner_of(call));
+    cake__host_run_t *host = cake__host_of(cake__runner_of(call));
     CAKE_ASSERT(host->diverged_count != 0 || call->txn->err != 0);
     host->is_guessing = true;
     call->command->run(call);
     host->is_guessing = false;
 }
 
-static void run_on_owner_of(cake__resp_call_t *call, cake_slice_t key)
+/* A script often checks that a key exists, and a guess that it is missing would hide the rest of that script. Returns
+ * the place of the habit, or NULL if the command cannot have one. */
+static uint64_t *find_habit(const cake__resp_call_t *call, uint64_t *habit)
 {
-    const cake_slice_t reply = cake__host_call_owner(call->txn, key, call->argv, call->argc, call->reply.version);
-    if (reply.len == 0)
-        guess_reply(call);
-    else
+    cake__host_run_t *host = cake__host_of(cake__runner_of(call));
+    if (host->script.data == NULL || cake__may_write(call->command))
+        return NULL;
+    host->script_id = host->script_id != 0 ? host->script_id : cake__script_id(host->script);
+    *habit = cake__mix64(host->script_id + cake__hash_bytes(call->command->name, strlen(call->command->name)));
+    return &host->habits[*habit % CAKE__HOST_HABITS];
+}
+
+/* Returns false if the reply is invented. */
+static bool run_on_owner_of(cake__resp_call_t *call, cake__remote_kind_t kind, cake_slice_t key)
+{
+    cake__host_run_t *host = cake__host_of(cake__runner_of(call));
+    const cake_slice_t reply = call_for_reply(call->txn, kind, key, call->argv, call->argc, call->reply.version);
+    uint64_t habit = 0, *place = find_habit(call, &habit);
+    if (reply.len > 0) {
+        if (place != NULL && cake__slice_equal(reply, cake__slice_str(":1\r\n")))
+            *place = habit;
+        else if (place != NULL && *place == habit)
+            *place = 0;
         cake__put_bytes(call->reply.out, reply.data, reply.len);
+        return true;
+    }
+    host->script_has_guessed |= place != NULL;
+    if (place != NULL && *place == habit)
+        cake__reply_integer(&call->reply, 1);
+    else
+        guess_reply(call);
+    return false;
 }
 
 static void run_on_owner(cake__resp_call_t *call)
 {
-    run_on_owner_of(call, call->argv[cake__next_key(call, 0)]);
+    (void)run_on_owner_of(call, CAKE__REMOTE_COMMAND, call->argv[cake__next_key(call, 0)]);
+}
+
+bool cake__host_run_step(cake__resp_call_t *step)
+{
+    if (cake__host_is_foreign(cake__runner_of(step), step->argv[1]))
+        return run_on_owner_of(step, CAKE__REMOTE_STEP, step->argv[1]);
+    step->command->run(step);
+    return true;
 }
 
 static void run_on_all_shards(cake__resp_call_t *call)
@@ -200,9 +245,9 @@ static void run_on_all_shards(cake__resp_call_t *call)
     const cake_slice_t scope = cake__slice_str(call->command->role == ROLE_FLUSHALL ? "all" : "");
     const cake_slice_t others =
         call_command(runner, CAKE__REMOTE_DATABASE, scope, call->argv, call->argc, call->reply.version);
-    host_of(runner)->report.has_writes = true;
+    cake__host_of(runner)->report.has_writes = true;
     runner->direct.has_shared_cursors = true;
-    if (host_of(runner)->diverged_count != 0)
+    if (cake__host_of(runner)->diverged_count != 0)
         guess_reply(call);
     else
         call->command->run(call);
@@ -222,7 +267,7 @@ static void run_on_all_shards(cake__resp_call_t *call)
 
 static void begin_command(cake__runner_t *runner, const cake__resp_call_t *call)
 {
-    cake__host_run_t *host = host_of(runner);
+    cake__host_run_t *host = cake__host_of(runner);
     cake__copies_end_command(runner);
     host->report.local_uses += host->has_local_use;
     host->has_local_use = false;
@@ -250,22 +295,39 @@ static bool is_of_one_foreign_bucket(const cake__runner_t *runner, const cake__r
 /* The messages of a script keep their order with the other messages and events of its slot. */
 static void publish_on_owner(cake__resp_call_t *call)
 {
-    run_on_owner_of(call, host_of(cake__runner_of(call))->script_key);
+    (void)run_on_owner_of(call, CAKE__REMOTE_COMMAND, cake__host_of(cake__runner_of(call))->script_key);
+}
+
+/* Scripts cannot roll back, so they check before they write. A script that has written nothing after a guess has
+ * probably failed such a check, even if other scripts of its unit have written. */
+static void end_script(cake__host_run_t *host)
+{
+    host->report.is_doubtful |= host->script_has_guessed && !host->script_has_written;
+    host->script_has_guessed = host->script_has_written = false;
+    host->script = host->script_key = cake__slice(NULL, 0);
+    host->script_id = 0;
 }
 
 void cake__host_admit(cake__runner_t *runner, cake__resp_call_t *call, bool is_in_script)
 {
-    cake__host_run_t *host = host_of(runner);
+    cake__host_run_t *host = cake__host_of(runner);
     begin_command(runner, call);
-    if (!is_in_script) {
-        const size_t at = cake__runs_scripts(call->command) ? cake__next_key(call, 0) : 0;
+    if (is_in_script)
+        host->script_has_written |= cake__may_write(call->command);
+    else
+        end_script(host);
+    if (!is_in_script && cake__runs_scripts(call->command) && call->argc > 1) {
+        const size_t at = cake__next_key(call, 0);
+        host->script = call->argv[1];
         host->script_key = at == 0 ? cake__slice(NULL, 0) : call->argv[at];
     }
     if (is_of_one_foreign_bucket(runner, call))
         call->substitute = run_on_owner;
     else if (call->command->role == ROLE_PUBLISH && host->script_key.data != NULL &&
-             !cake__shard_state_owns(&runner->shard_state, runner->direct.db, cake__bucket_of(host->script_key)))
+             cake__host_is_foreign(runner, host->script_key))
         call->substitute = publish_on_owner;
+    else
+        cake__steps_admit(call);
 }
 
 /* The client's node assigns the buckets to the shards only after it has seen the call. */
@@ -273,9 +335,10 @@ bool cake__host_admit_database(cake__runner_t *runner, cake__resp_call_t *call)
 {
     begin_command(runner, call);
     call->substitute = run_on_all_shards;
-    cake__reader_t unmatched = host_of(runner)->unmatched;
+    cake__reader_t unmatched = cake__host_of(runner)->unmatched;
     cake__remote_call_t next;
-    return host_of(runner)->diverged_count == 0 && runner->shard_state.invocation.envelope.verb == CAKE__VERB_DECIDE &&
+    return cake__host_of(runner)->diverged_count == 0 &&
+           runner->shard_state.invocation.envelope.verb == CAKE__VERB_DECIDE &&
            cake__remote_call_read(&unmatched, &next) && next.kind == CAKE__REMOTE_DATABASE &&
            next.db == runner->direct.db;
 }
@@ -284,7 +347,7 @@ bool cake__host_admit_database(cake__runner_t *runner, cake__resp_call_t *call)
 
 void cake__host_begin_unit(cake__runner_t *runner)
 {
-    cake__host_run_t *host = host_of(runner);
+    cake__host_run_t *host = cake__host_of(runner);
     host->is_active = true;
     host->unmatched = read_transcript(host);
     host->report = (cake__host_report_t){.clock_ms = runner->context.txn.now_ms};
@@ -307,7 +370,7 @@ static void report_buckets(cake__runner_t *runner)
 {
     cake__invocation_t *invocation = &runner->shard_state.invocation;
     cake__buf_t *buckets = &invocation->data;
-    const cake__buf_t *own = &invocation->keys, *foreign = &host_of(runner)->calls;
+    const cake__buf_t *own = &invocation->keys, *foreign = &cake__host_of(runner)->calls;
     const unsigned db = runner->session.state.db;
     cake__reader_t keys = cake__reader(own->data, own->len), calls = cake__reader(foreign->data, foreign->len);
     while (cake__reader_left(&keys) > 0 && buckets->len < REPORTED_BUCKETS * sizeof(uint16_t)) {
@@ -336,7 +399,7 @@ static bool may_commit(const cake__runner_t *runner)
 
 static void report_calls(cake__runner_t *runner)
 {
-    cake__host_run_t *host = host_of(runner);
+    cake__host_run_t *host = cake__host_of(runner);
     cake__txn_t *txn = &runner->context.txn;
     host->report.is_doubtful |= txn->err != 0;
     host->report.calls = cake__buf_slice(&host->calls);
@@ -351,9 +414,10 @@ static void report_calls(cake__runner_t *runner)
 
 void cake__host_end_unit(cake__runner_t *runner)
 {
-    cake__host_run_t *host = host_of(runner);
+    cake__host_run_t *host = cake__host_of(runner);
     const cake__txn_t *txn = &runner->context.txn;
     begin_command(runner, NULL);
+    end_script(host);
     host->is_active = false;
     host->report.has_matched = host->diverged_count == 0 && cake__reader_done(&host->unmatched);
     host->report.has_writes |= cake__runner_has_written(runner) || runner->context.messages.len > 0;

@@ -1,11 +1,11 @@
 /* host.h: running a unit whose keys are on several shards (formats/transcript.h).
  *
  *   host.c     the calls of a run, and its outcome      remote_calls.c   the owner's side of the calls
- *   copies.c   the copies of the current command
+ *   copies.c   the copies of the current command        steps.c          commands that are divided by their keys
  *
- * The commands and scripts run unchanged. A command whose keys are in one bucket of another shard becomes a call. Any
- * other command gets a *copy* of each foreign key, which lives in the host's dataset while that command runs. The
- * effects on a copy become a call too.
+ * The commands and scripts run unchanged. A command whose keys are in one bucket of another shard becomes a call. DEL,
+ * LMOVE and a few others become *steps*, which are commands on one key each. Any other command gets a *copy* of each
+ * foreign key, which lives in the host's dataset while that command runs. The effects on a copy become a call too.
  *
  * A run *matches* as long as it makes the calls of its transcript, and it then has their true results. After the first
  * difference, the run has *diverged*, and is certain to be rolled back. It continues for a while with guessed results,
@@ -18,6 +18,8 @@
 #include "resp/commands/call.h"
 #include "resp/modes/consistent/formats/transcript.h"
 #include "types/engine/direct.h"
+
+#define CAKE__HOST_HABITS 64u
 
 struct cake__runner;
 
@@ -36,6 +38,13 @@ typedef struct cake__host_run {
     bool is_killed;                       /* A client has killed the script. */
     struct cake__prediction *predictions; /* The results of the transcript are the best guesses. */
     cake__map_t predictions_by_call;
+
+    /* A *habit* is the hash of a script and of a command, such as EXISTS, whose latest true reply to it has been 1. */
+    uint64_t habits[CAKE__HOST_HABITS];
+    cake_slice_t script; /* The current script has this text, hash or name, unless the data is NULL. */
+    uint64_t script_id;  /* The ID is 0 until a habit needs it. */
+    bool script_has_guessed;
+    bool script_has_written;
 
     cake_slice_t script_key;          /* The current script declares this key first, unless the data is NULL. */
     const cake__resp_call_t *command; /* This command is running, unless the pointer is NULL. */
@@ -59,6 +68,7 @@ static inline bool cake__fits_call(const cake__effect_t *effect, unsigned db, ca
 }
 
 /* host.c */
+cake__host_run_t *cake__host_of(struct cake__runner *runner);
 void cake__host_init(cake__host_run_t *host, const cake_alloc_t *alloc);
 void cake__host_free(cake__host_run_t *host);
 void cake__host_begin_unit(struct cake__runner *runner);
@@ -70,11 +80,18 @@ bool cake__host_admit_database(struct cake__runner *runner, cake__resp_call_t *c
 bool cake__host_check_watch(struct cake__runner *runner, const cake__key_read_t *watch);
 /* Makes the call that is in host->call. The data of the result is NULL if the host cannot even guess it. */
 cake_slice_t cake__host_call(struct cake__runner *runner);
+/* Runs a command on the owner of its only key, which may be the host. Returns false if the reply is invented. */
+bool cake__host_run_step(cake__resp_call_t *step);
+/* Returns whether another shard owns this key of the current database. */
+bool cake__host_is_foreign(const struct cake__runner *runner, cake_slice_t key);
 /* Implements call_owner of cake__guard_t. */
 cake_slice_t cake__host_call_owner(cake__txn_t *txn, cake_slice_t key, const cake_slice_t *argv, size_t argc,
                                    unsigned protocol);
 /* Refuses the envelope with a report, unless the unit may commit or has failed for a reason of its own. */
 void cake__host_end_unit(struct cake__runner *runner);
+
+/* steps.c. Substitutes the steps for a command with a foreign key, if that command has steps. */
+void cake__steps_admit(cake__resp_call_t *call);
 
 /* copies.c */
 /* Gives the current command a copy of a foreign key in the current database. Returns false if the unit has failed. */

@@ -72,6 +72,7 @@ void cake__participant_prepare(cake__runner_t *runner, uint32_t swapped_dbs)
                                        .keys = cake__buf_slice(&invocation->keys)};
     cake__effect_writer_t effects = {.bytes.alloc = runner->context.alloc};
     copy_effects(runner, &effects);
+    invocation->verdict.notes |= runner->context.messages.len > 0 ? CAKE__HAS_MESSAGES : 0;
     cake__runner_undo_unit(runner);
     cake__txn_fail(&runner->context.txn, effects.bytes.err);
     cake__shard_state_store_prepared(runner, &prepared, cake__buf_slice(&effects.bytes));

@@ -100,13 +100,14 @@ static void apply_write(cake__runner_t *runner, const cake__remote_call_t *call,
 
 /* ---- Commands ---------------------------------------------------------------------------------------------------- */
 
-/* Returns whether the command may write or publish. */
-static bool run_command(cake__runner_t *runner, cake_slice_t args, cake__buf_t *reply)
+/* Returns whether the command may write or publish. The user needs no right to a step, but only to its command. */
+static bool run_command(cake__runner_t *runner, const cake__remote_call_t *remote, cake__buf_t *reply)
 {
     cake__session_t *session = &runner->session;
     cake__resp_request_t *request = &session->request;
-    cake__reader_t reader = cake__reader(args.data, args.len);
+    cake__reader_t reader = cake__reader(remote->args.data, remote->args.len);
     const unsigned protocol = cake__get_u8(&reader);
+    const bool is_step = remote->kind == CAKE__REMOTE_STEP;
     size_t used;
     const int err = cake__resp_read(request, &cake__resp_widest_limits, cake__get_rest(&reader), &used);
     if (err != 0 || request->argc == 0) {
@@ -117,19 +118,20 @@ static bool run_command(cake__runner_t *runner, cake_slice_t args, cake__buf_t *
     }
     cake__resp_call_t call = cake__call_of(session, request->argv, request->argc);
     call.reply = (cake__reply_t){reply, protocol == 3 ? 3 : 2};
-    if (call.command == NULL || (cake__call_flags(&call) & (CMD_ON_LOOP | CMD_INDIRECT | CMD_BLOCKING)) != 0)
+    if (call.command == NULL || (cake__call_flags(&call) & (CMD_ON_LOOP | CMD_INDIRECT | CMD_BLOCKING)) != 0 ||
+        (is_step && !cake__arity_fits(call.command, call.argc)))
         cake__txn_refuse(call.txn, "the leader of a shard does not know a command; nothing was written");
-    else if (cake__command_admit(&call))
+    else if (is_step || cake__command_admit(&call))
         call.command->run(&call);
     cake__listing_drop(&session->caller.listing);
     cake__txn_release(call.txn);
     return call.command != NULL && cake__may_write(call.command);
 }
 
-static void run_on_database(cake__runner_t *runner, cake_slice_t args, cake__buf_t *result)
+static void run_on_database(cake__runner_t *runner, const cake__remote_call_t *call, cake__buf_t *result)
 {
     cake__buf_t reply = {.alloc = result->alloc, .max = result->max};
-    (void)run_command(runner, args, &reply);
+    (void)run_command(runner, call, &reply);
     cake__listings_add(result, runner->direct.dataset->dbs[runner->direct.db]->objects.seed, cake__buf_slice(&reply));
     result->err = result->err != 0 ? result->err : reply.err;
     cake__buf_free(&reply);
@@ -148,10 +150,10 @@ static bool run_call(cake__runner_t *runner, const cake__remote_call_t *call, ca
     if (!runner->context.dbs[call->db].exists ||
         (call->kind == CAKE__REMOTE_SWAP && !runner->context.dbs[cake__swapped_db(call)].exists))
         cake__txn_refuse(txn, "a database is not consistent on the leader of a shard; nothing was written");
-    else if (call->kind == CAKE__REMOTE_COMMAND)
-        return run_command(runner, call->args, result);
+    else if (call->kind == CAKE__REMOTE_COMMAND || call->kind == CAKE__REMOTE_STEP)
+        return run_command(runner, call, result);
     else if (call->kind == CAKE__REMOTE_DATABASE)
-        run_on_database(runner, call->args, result);
+        run_on_database(runner, call, result);
     else if (call->kind == CAKE__REMOTE_SWAP)
         cake__swap_apply(runner, call->db, cake__swapped_db(call));
     else if (call->kind == CAKE__REMOTE_WRITE)

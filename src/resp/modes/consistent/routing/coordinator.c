@@ -21,6 +21,10 @@
 #define CLOCK_AGE_MS    250u /* An attempt that still waits after this time starts again, because its TTLs have aged. */
 #define SAVED_MS        10u  /* A decider without keys costs further entries, so it has to save this much time. */
 
+/* These envelopes wait so long for the node's next request to their shard, which saves a log entry and its syncs. */
+#define COMMIT_SLACK_MS 1u
+#define FORGET_SLACK_MS 20u
+
 static void begin_attempt(cake__routing_t *route);
 
 /* ---- Outcomes ---------------------------------------------------------------------------------------------------- */
@@ -44,11 +48,20 @@ void cake__coordinator_abort(cake__routing_t *route)
     }
 }
 
+/* Returns whether the part's item commits without a decision. A probe or a prepare does not. */
+static bool commits_alone(const cake__route_part_t *part)
+{
+    return part->envelope.verb == CAKE__VERB_RUN &&
+           (part->route->isolation != CAKE__HOSTED || (part->envelope.flags & CAKE__HOSTS) != 0);
+}
+
 /* If the decision is unknown, the locks stay until their shards have asked the decider. */
 void cake__coordinator_fail(cake__routing_t *route, const cake__route_part_t *part, int err)
 {
     const bool is_in_doubt =
         part != NULL && part->envelope.verb == CAKE__VERB_DECIDE && cake__may_have_decided(part->err);
+    if (err == CAKE_EUNCERTAIN && part != NULL && !commits_alone(part))
+        err = CAKE_ENOTENOUGHNODES;
     if (!is_in_doubt)
         cake__coordinator_abort(route);
     cake__hosted_release(route, false);
@@ -262,14 +275,29 @@ static void end_running(cake__routing_t *route)
 
 /* ---- Finishing a commit ------------------------------------------------------------------------------------------ */
 
+static void forget_commit(const cake__routing_t *route)
+{
+    cake__shard_t *decider = cake__shards_find(route->consistent, route->decider->shard);
+    if (cake__shard_call(decider, &(cake__envelope_t){CAKE__VERB_FORGET, .id = route->id}, NULL, NULL) == 0)
+        cake__group_client_allow_delay(decider->executor.group, FORGET_SLACK_MS);
+}
+
 static void end_committing(cake__routing_t *route)
 {
     if (cake__coordinator_review(route) == NULL)
-        (void)cake__shard_call(cake__shards_find(route->consistent, route->decider->shard),
-                               &(cake__envelope_t){CAKE__VERB_FORGET, .id = route->id}, NULL, NULL);
+        forget_commit(route);
     route->step = NULL;
     if (!route->is_answered)
         answer_after_catalog(route);
+}
+
+/* If the route has had to wait, others probably wait for its keys too. The client's next message must not overtake a
+ * delayed one, and an older leader does not report messages. */
+static bool may_delay_commit(const cake__route_part_t *part)
+{
+    const cake__routing_t *route = part->route;
+    return route->is_answered && route->waits == 0 && route->knows_hosts &&
+           (part->verdict.notes & CAKE__HAS_MESSAGES) == 0;
 }
 
 /* A deleted shard had no prepared transaction. */
@@ -280,8 +308,13 @@ static void commit_parts(cake__routing_t *route)
     CAKE__PARTS_FOR_EACH(part, route)
     {
         part->may_hold_locks = false;
-        if (part != route->decider && !cake__plan_has_deleted(&route->consistent->sharding.plan, part->shard))
-            cake__part_signal(part, &envelope, NULL);
+        if (part == route->decider || cake__plan_has_deleted(&route->consistent->sharding.plan, part->shard))
+            continue;
+        const size_t pending = route->pending;
+        cake__part_signal(part, &envelope, NULL);
+        if (route->pending > pending && may_delay_commit(part))
+            cake__group_client_allow_delay(cake__shards_find(route->consistent, part->shard)->executor.group,
+                                           COMMIT_SLACK_MS);
     }
 }
 
@@ -396,8 +429,7 @@ static void end_voting(cake__routing_t *route)
     } else if (obstacle == NULL) {
         collect_votes(route);
     } else if (obstacle->err != 0) {
-        cake__coordinator_fail(route, obstacle,
-                               obstacle->err == CAKE_EUNCERTAIN ? CAKE_ENOTENOUGHNODES : obstacle->err);
+        cake__coordinator_fail(route, obstacle, obstacle->err);
     } else if (obstacle->refusal == CAKE__REFUSED_FULL && route->limits == 0 &&
                route->splitter == &cake__transfer_splitter) {
         cake__transfer_stream(route);

@@ -364,7 +364,7 @@ static void end_calls(cake__routing_t *route)
     if (failed != NULL && avoids_guesses(route, failed))
         return;
     if (failed != NULL && failed->err != 0)
-        cake__coordinator_fail(route, failed, failed->err == CAKE_EUNCERTAIN ? CAKE_ENOTENOUGHNODES : failed->err);
+        cake__coordinator_fail(route, failed, failed->err);
     else if (failed != NULL && cake__part_reply(failed).len == 0)
         cake__coordinator_fail(route, failed, CAKE_ENOMEM);
     else if (failed != NULL)
@@ -418,7 +418,7 @@ static void end_map_request(cake__routing_t *route)
     const cake__route_part_t *host = route->decider;
     (void)cake__coordinator_review(route);
     if (host->err != 0)
-        cake__coordinator_fail(route, host, host->err == CAKE_EUNCERTAIN ? CAKE_ENOTENOUGHNODES : host->err);
+        cake__coordinator_fail(route, host, host->err);
     else
         retry(route, host);
 }
@@ -518,8 +518,7 @@ static void end_validation(cake__routing_t *route)
         cake__hosted_release(route, true);
         cake__coordinator_answer(route);
     } else if (obstacle->err != 0) {
-        cake__coordinator_fail(route, obstacle,
-                               obstacle->err == CAKE_EUNCERTAIN ? CAKE_ENOTENOUGHNODES : obstacle->err);
+        cake__coordinator_fail(route, obstacle, obstacle->err);
     } else {
         retry(route, obstacle);
     }

@@ -105,8 +105,23 @@ static bool changes_catalog(const cake__routing_t *route, const cake__command_t 
                                                 cake__arg_index(route->request.argv[1], writers) >= 0);
 }
 
-/* Returns false if the item needs a host. */
-static bool choose_destinations(cake__routing_t *route)
+/* The keys vote for their owners as the host. A key that is only overwritten need not travel, and a pop rarely needs
+ * any key but its first. The parts count the votes, and *favorite is the first one to have reached the most. */
+static void count_votes(cake__routing_t *route, const cake__command_t *command, unsigned db,
+                        const cake__route_part_t **favorite)
+{
+    const cake__resp_request_t *request = &route->request;
+    for (size_t at = 0; (at = cake__command_next_key(command, request->argv, request->argc, at)) != 0;) {
+        cake__route_part_t *part = cake__route_part(route, cake__route_owner(route, db, request->argv[at]));
+        part->count += (cake__command_key_flags(command, request->argv, request->argc, at) & KEY_OW) != 0 ? 1 : 2;
+        *favorite = *favorite == NULL || part->count > (*favorite)->count ? part : *favorite;
+        if (command->describe_wait != NULL)
+            break;
+    }
+}
+
+/* Returns false if the item needs a host. Any later command of a transaction may turn out to need one. */
+static bool choose_destinations(cake__routing_t *route, const cake__route_part_t **favorite)
 {
     const cake__command_t *command;
     unsigned db = route->item.db;
@@ -118,6 +133,8 @@ static bool choose_destinations(cake__routing_t *route)
         is_divisible &= choose_destination(route, command, &db);
         if (command == NULL || (command->flags & CMD_ON_LOOP) != 0)
             continue;
+        if (!is_divisible || (route->may_cross && is_transaction(route)))
+            count_votes(route, command, db, favorite);
         if (cake__runs_scripts(command))
             cake__put_u64(&route->scripts, at);
         route->changes_catalog |= changes_catalog(route, command);
@@ -138,35 +155,13 @@ static bool choose_destinations(cake__routing_t *route)
     return is_divisible;
 }
 
-/* The keys vote for their owners. A key that is only overwritten need not travel, and a pop rarely needs any key but
- * its first. The parts count the votes. */
-static uint16_t elect_host(cake__routing_t *route)
-{
-    const cake__resp_request_t *request = &route->request;
-    const cake__route_part_t *host = NULL;
-    const cake__command_t *command;
-    unsigned db = route->item.db;
-    for (size_t end = 0; cake__route_read(route, &end, &command);) {
-        if (command == NULL || selects_db(route, command, &db))
-            continue;
-        for (size_t at = 0; (at = cake__command_next_key(command, request->argv, request->argc, at)) != 0;) {
-            cake__route_part_t *part = cake__route_part(route, cake__route_owner(route, db, request->argv[at]));
-            part->count += (cake__command_key_flags(command, request->argv, request->argc, at) & KEY_OW) != 0 ? 1 : 2;
-            host = host == NULL || part->count > host->count ? part : host;
-            if (command->describe_wait != NULL)
-                break;
-        }
-    }
-    return host == NULL ? CAKE__HOME : host->shard;
-}
-
-static void choose_host(cake__routing_t *route)
+static void choose_host(cake__routing_t *route, const cake__route_part_t *favorite)
 {
     cake__hosting_t *hosting = &route->hosting;
     if (route->changes_catalog)
         hosting->host = CAKE__HOME;
     else if (!hosting->has_moved)
-        hosting->host = elect_host(route);
+        hosting->host = favorite == NULL ? CAKE__HOME : favorite->shard;
     cake__route_clear_parts(route);
     route->decider = cake__route_part(route, hosting->host);
     route->isolation = CAKE__HOSTED;
@@ -215,8 +210,9 @@ static cake__route_part_t *find_receiver(cake__routing_t *route, destination_t d
 
 static void divide_commands(cake__routing_t *route)
 {
-    if (!choose_destinations(route)) {
-        choose_host(route);
+    const cake__route_part_t *favorite = NULL;
+    if (!choose_destinations(route, &favorite)) {
+        choose_host(route, favorite);
         return;
     }
     route->is_whole = route->count == 1 && !is_bundle(route);

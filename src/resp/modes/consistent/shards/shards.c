@@ -287,6 +287,8 @@ static void note_verdict(const shard_call_t *call, const cake__shard_verdict_t *
     if (call->verb > CAKE__VERB_FORGET)
         return;
     shard->version = verdict->version;
+    if (call->verb == CAKE__VERB_FORGET) /* The envelope has waited on this node. */
+        return;
     shard->latency_ns =
         cake__min_u64(now_ns_of(shard->consistent) - call->sent_ns, 2 * shard->latency_ns + CAKE_NS_PER_MS);
 }
