@@ -233,7 +233,8 @@ static void assert_even_loads(const layout_t *layout)
 
 static void the_fixed_keys_of_a_queue_gather_and_stay(void **state)
 {
-    static const clients_t cases[] = {{.jobs = 100}, {.jobs = 50000}, {.jobs = 1000, .polls = 20000, .random = 50000}};
+    static const clients_t cases[] = {
+        {.jobs = 100}, {.jobs = 50000}, {.jobs = 1000, .polls = 20000, .random = 50000}, {.jobs = 500, .polls = 45000}};
     for (size_t i = 0; i < CAKE_COUNT_OF(cases); i++) {
         layout_t layout;
         open_layout(&layout);
@@ -318,7 +319,7 @@ static void a_weakened_group_moves_as_a_whole(void **state)
     layout_t layout;
     open_layout(&layout);
     (void)run_clients(&layout, (clients_t){.jobs = 500}, 10);
-    (void)run_clients(&layout, (clients_t){.jobs = 100, .polls = 14000}, 100);
+    (void)run_clients(&layout, (clients_t){.jobs = 100, .polls = 29000}, 100);
     for (unsigned leaving = 0; leaving < 3; leaving++) {
         const uint16_t owner = layout.map.owners[queue_bucket(0)];
         layout.plan.shards[owner].is_leaving = true;

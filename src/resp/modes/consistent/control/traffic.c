@@ -7,8 +7,8 @@
 #define BINDING_SAMPLES                                                                                                \
     16u /* Chance does not give a pair this many samples. At the lowest stride, they are 8 units/s. */
 #define LEAST_GRAIN   (CAKE__STRIDE_MIN * CAKE__RATE_SCALE / DECAY_PARTS)
-#define BINDING_PARTS 8u
-#define KEEPING_PARTS 32u
+#define BINDING_PARTS 16u
+#define KEEPING_PARTS 64u
 
 /* This struct has the counts of one database. With all rows, it needs 2 MiB. */
 typedef struct {

@@ -3,8 +3,8 @@
  * The planner counts the units that use each bucket, and each pair of buckets. Every review takes a sixteenth off the
  * counts, so they are rates, averaged over about 16 seconds. Where the buckets are does not matter for the counts.
  *
- * Two buckets are *bound* if an eighth of the units of each one also use the other. The fixed keys of a queue pass that
- * test. The key of a job fails it, because only a thousandth of the queue's units use its bucket. A bond lasts until
+ * Two buckets are *bound* if a sixteenth of the units of each one also use the other. The fixed keys of a queue pass
+ * that test. The key of a job fails it, because a thousandth of the queue's units use its bucket. A bond lasts until
  * the fraction has fallen to a quarter of that limit. Bound buckets form a *group*, which moves as a whole (balance.h).
  *
  * Nothing is stored. A new planner has the groups again after some seconds. */
