@@ -698,9 +698,10 @@ cake__execution_outcome_t cake__runner_execute(cake__runner_t *runner, const cak
     if (!cake__invocation_begin(runner, execution->item, &item))
         return CAKE__EXECUTED;
     cake__dataset_pin(runner->direct.dataset, execution->item);
-    const bool has_run =
-        (execution->is_on_worker || (runner->work < runner->loop_budget && item.body.len < LOOP_BYTES)) &&
-        run_item(runner, execution, &item);
+    const bool hosts = (runner->shard_state.invocation.envelope.flags & CAKE__HOSTS) != 0;
+    const size_t bytes = item.body.len + (hosts ? runner->shard_state.host.transcript.len : 0);
+    const bool has_run = (execution->is_on_worker || (runner->work < runner->loop_budget && bytes < LOOP_BYTES)) &&
+                         run_item(runner, execution, &item);
     cake__dataset_pin(runner->direct.dataset, cake__slice(NULL, 0));
     cake__shared_time_leave(runner);
     CAKE_ASSERT(!runner->shard_state.invocation.is_open);
