@@ -455,12 +455,25 @@ static bool moves_host(cake__routing_t *route)
     return true;
 }
 
+/* A prepared swap is a stored form, so no replica may be too old for it, even if that replica is down. */
+static bool rejects_swap(cake__routing_t *route)
+{
+    char lacking[CAKE__STORE_LACKING_TEXT], text[CAKE__STORE_LACKING_TEXT + 64];
+    if (!route->hosting.swaps || !cake__store_lacks(route->consistent->store, CAKE__FEATURE_CROSS_SHARD, lacking))
+        return false;
+    (void)snprintf(text, sizeof text, "-ERR SWAPDB cannot run, because %s; nothing was written\r\n", lacking);
+    answer_with_error(route, cake__slice_str(text));
+    return true;
+}
+
 static void start_calls(cake__routing_t *route)
 {
     if (route->err != 0 || route->trail.err != 0) {
         cake__coordinator_fail(route, NULL, route->err != 0 ? route->err : route->trail.err);
         return;
     }
+    if (rejects_swap(route))
+        return;
     const cake__route_part_t *leaderless = cake__coordinator_find_leaderless(route);
     if (route->hosting.misplaced.bytes.len > 0)
         request_maps(route, &route->hosting.misplaced);
