@@ -17,6 +17,10 @@ import graphlib
 import itertools
 from collections.abc import Iterator, Sequence
 
+# A client cannot know every part of an append. The checker takes these parts from the longest reads.
+UNKNOWN = -1  # The reply has no length, or the value is missing because the reply is lost.
+UNKNOWN_KEY = "?"  # A script has chosen the key, and its reply is lost. No other key may get the same value.
+
 
 class Outcome(enum.Enum):
     DONE = "done"
@@ -57,6 +61,23 @@ def completed_operations(history: Sequence[Transaction]) -> Iterator[tuple[Trans
     return ((txn, operation) for txn in history if txn.outcome is Outcome.DONE for operation in txn.operations)
 
 
+def complete_appends(history: Sequence[Transaction], orders: Orders) -> None:
+    """Fills in the unknown parts. An uncertain append of an unknown value explains one element that has no other writer.
+    Such appends take the elements in the order in which they began, because no other order can avoid more cycles."""
+    appends = [(txn, op) for txn in sorted(history, key=lambda txn: txn.began) if txn.outcome is not Outcome.FAILED
+               for op in txn.operations if isinstance(op, Append)]
+    explained = {(op.key, op.value) for _, op in appends}
+    for txn, op in appends:
+        order = orders.get(op.key, ())
+        if op.key == UNKNOWN_KEY:
+            op.key = next((key for key, values in orders.items() if op.value in values), op.key)
+        elif op.value == UNKNOWN and txn.outcome is Outcome.UNCERTAIN:
+            op.value = next((value for value in order if (op.key, value) not in explained), op.value)
+            explained.add((op.key, op.value))
+        elif op.length == UNKNOWN and op.value in order:
+            op.length = order.index(op.value) + 1
+
+
 def check_orders(orders: Orders, writers: Writers) -> Iterator[str]:
     for key, order in orders.items():
         for value, count in collections.Counter(order).items():
@@ -69,7 +90,7 @@ def check_orders(orders: Orders, writers: Writers) -> Iterator[str]:
                 yield f"{key} contains {value} from a failed transaction: {writer}"
 
 
-def check_replies(history: Sequence[Transaction], orders: Orders) -> Iterator[str]:
+def check_replies(history: Sequence[Transaction], orders: Orders, writers: Writers) -> Iterator[str]:
     lengths: dict[tuple[Transaction, str], int] = {}
     for txn, operation in completed_operations(history):
         order = orders.get(operation.key, ())
@@ -81,6 +102,8 @@ def check_replies(history: Sequence[Transaction], orders: Orders) -> Iterator[st
             before, after = operation.length - 1, operation.length
             if operation.value not in order[before:after]:
                 yield f"the acknowledged {operation} is lost or has moved in {order}: {txn}"
+            if (writer := writers[operation.key, operation.value]) is not txn:
+                yield f"two transactions have appended {operation.value} to {operation.key}: {txn} and {writer}"
         if lengths.get((txn, operation.key), before) != before:
             yield f"{operation.key} has changed during a transaction: {txn}"
         lengths[txn, operation.key] = after
@@ -129,10 +152,12 @@ def check_cycles(history: Sequence[Transaction], orders: Orders, writers: Writer
 
 def find_anomalies(history: Sequence[Transaction]) -> list[str]:
     """Returns a description of each anomaly. The search for a cycle requires a history without other anomalies."""
-    writers = {(op.key, op.value): txn for txn in history for op in txn.operations if isinstance(op, Append)}
     orders: Orders = {}
     for _, read in completed_operations(history):
         if isinstance(read, Read) and len(read.values) >= len(orders.get(read.key, ())):
             orders[read.key] = read.values
-    anomalies = [*check_orders(orders, writers), *check_replies(history, orders), *check_atomicity(history, orders)]
+    complete_appends(history, orders)
+    writers = {(op.key, op.value): txn for txn in history for op in txn.operations if isinstance(op, Append)}
+    anomalies = [*check_orders(orders, writers), *check_replies(history, orders, writers),
+                 *check_atomicity(history, orders)]
     return anomalies or list(check_cycles(history, orders, writers))

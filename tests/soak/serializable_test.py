@@ -1,7 +1,7 @@
 """Tests that serializable.py accepts correct histories, and rejects each kind of anomaly."""
 import unittest
 
-from serializable import Append, Outcome, Read, Transaction, find_anomalies
+from serializable import UNKNOWN, UNKNOWN_KEY, Append, Outcome, Read, Transaction, find_anomalies
 
 
 def during(began, ended, *operations, outcome=Outcome.DONE):
@@ -72,6 +72,35 @@ class SerializableTest(unittest.TestCase):
 
     def test_transaction_that_misses_its_own_write(self):
         self.assert_rejected("during", concurrent(Append("x", 1, 1), Read("x")), final(x=[1]))
+
+    def test_append_without_a_length(self) -> None:
+        def history(*values: int) -> list[Transaction]:
+            return [during(0, 1, Append("x", 1, UNKNOWN)), during(2, 3, Append("x", 2, UNKNOWN)), final(x=values)]
+        self.assertEqual([], find_anomalies(history(1, 2)))
+        self.assert_rejected("cycle", *history(2, 1))
+        self.assert_rejected("is lost", *history(1))
+
+    def test_two_moves_that_return_the_same_element(self) -> None:
+        self.assert_rejected("two transactions", concurrent(Append("x", 1, UNKNOWN)),
+                             concurrent(Append("x", 1, UNKNOWN)), final(x=[1]))
+
+    def test_each_uncertain_move_explains_one_element(self) -> None:
+        def history(outcome: Outcome, *values: int) -> list[Transaction]:
+            return [during(4, 5, Append("x", UNKNOWN), outcome=outcome), during(2, 3, Append("x", 2, UNKNOWN)),
+                    during(0, 1, Append("x", UNKNOWN), outcome=Outcome.UNCERTAIN), final(x=values)]
+        for values in ([2], [1, 2], [2, 3], [1, 2, 3]):
+            self.assertEqual([], find_anomalies(history(Outcome.UNCERTAIN, *values)))
+        self.assert_rejected("cycle", *history(Outcome.UNCERTAIN, 1, 3, 2))
+        self.assert_rejected("no client", *history(Outcome.UNCERTAIN, 1, 2, 3, 4))
+        self.assert_rejected("no client", *history(Outcome.FAILED, 1, 2, 3))
+
+    def test_uncertain_script_that_chooses_its_key(self) -> None:
+        def script() -> Transaction:
+            return Transaction([Append("x", 1), Append(UNKNOWN_KEY, 2)], 0, 1, Outcome.UNCERTAIN)
+        self.assertEqual([], find_anomalies([script(), final(x=[1], y=[2])]))
+        self.assertEqual([], find_anomalies([script(), final(x=[], y=[])]))
+        self.assert_rejected("a part", script(), final(x=[1], y=[]))
+        self.assert_rejected("no client", script(), final(x=[1], y=[2], z=[2]))
 
 
 if __name__ == "__main__":

@@ -1,9 +1,15 @@
 #!/usr/bin/env python3
 """Tests a sharded database on real processes, while nodes join, drain and fail.
 
-Clients transfer money between accounts on different shards with MULTI and WATCH, and read all accounts of a bank with
-MGET. An account is a string to which each transfer appends an entry, so serializable.py can check the history. The sum
-of a bank's accounts must always be 0. Each transfer also increments a counter of its client.
+Clients transfer money between accounts on different shards with MULTI, WATCH and scripts, and read all accounts of a
+bank with MGET or a script. An account is a string to which each transfer appends an entry, so serializable.py can check
+the history. The sum of a bank's accounts must always be 0. Each transfer also increments a counter of its client.
+
+Each bank also has a queue, whose jobs pass through three lists with LMOVE, BLMOVE and a script. The jobs that have ever
+reached a list are those in that list and in the later lists. That sequence only grows, so a move counts as an append:
+
+    list 0: 5        list 1: 3 4        list 2: 1 2
+    reached 0: 1 2 3 4 5        reached 1: 1 2 3 4        reached 2: 1 2
 
 In every round, one node joins or drains. Rounds with one fault at a time alternate with rounds of overlapping faults.
 Node 1 is never restarted, so that a leak shows in its memory.
@@ -14,30 +20,53 @@ import collections
 import contextlib
 import heapq
 import http.client
+import itertools
 import json
 import os
 import pathlib
 import sys
 import time
+from collections.abc import Callable
 from typing import Any
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
 
-from consistent import USER, Caller, Consistent, NoResultError
+from consistent import DIGITS, SCRIPT, USER, Caller, Command, Consistent, NoResultError, encode
 from nodes import Node
 from resizing import MIN_NODES, Resizing
-from serializable import Append, Operation, Outcome, Read, Transaction, find_anomalies
+from serializable import UNKNOWN, UNKNOWN_KEY, Append, Operation, Outcome, Read, Transaction, find_anomalies
 from soak import HEAL_S, Soak
 from support.servers import memory_bytes
 from trend import compare
 
-ACCOUNTS, TRANSFERS_PER_BANK = 8, 60
+ACCOUNTS, STAGES, TRANSFERS_PER_BANK = 8, 3, 60
 RESIDENTS = [f"resident:{number}" for number in range(5000)]  # These keys never change, and give the moves some work.
 BATCH = 500
+
+# The number of the payer's entries selects the payee. The arguments are two entries, the counter, and all accounts.
+PAY_SCRIPT = f"""
+local entries = redis.call('GET', ARGV[4]) or ''
+local payee = ARGV[5 + #entries / {DIGITS} % {ACCOUNTS - 1}]
+return {{entries, redis.call('APPEND', ARGV[4], ARGV[1]), redis.call('APPEND', payee, ARGV[2]),
+        redis.call('INCR', ARGV[3])}}"""
+
+MOVE_SCRIPT = """
+local job = redis.call('LPOP', KEYS[1])
+if job then redis.call('RPUSH', ARGV[1], job) end
+return job"""
 
 
 def accounts_of(bank: int) -> list[str]:
     return [f"string:{bank}:{account}" for account in range(ACCOUNTS)]
+
+
+def lists_of(bank: int) -> list[str]:
+    return [f"list:{bank}:{stage}" for stage in range(STAGES)]
+
+
+def reached(key: str) -> str:
+    """The history uses this name for the jobs that have ever reached a list."""
+    return f"reached:{key}"
 
 
 def amount_of(entry: int) -> int:
@@ -66,15 +95,24 @@ class Teller(Caller):
         self.uncertain = max(0, self.uncertain - (count - self.count))
         self.count = count
 
-    def commit(self, entries: list[Operation]) -> list[Any]:
+    def counted(self, run: Callable[[], list[Any]]) -> list[Any]:
+        """Runs a transfer, whose last reply is the counter. Returns the other replies."""
         try:
-            *replies, count = self.execute(entries, ("INCR", self.counter))
+            *replies, count = run()
         except NoResultError as error:
             self.uncertain += error.outcome is Outcome.UNCERTAIN
             raise
         self.count += 1
         self.check_count(count)
         return replies
+
+    def commit(self, entries: list[Operation]) -> list[Any]:
+        return self.counted(lambda: self.execute(entries, ("INCR", self.counter)))
+
+    def evaluate(self, verb: str, commands: list[Command]) -> list[Any]:
+        """Runs the commands in a script, which declares none, some or all of their keys."""
+        keys = self.random.sample([command[1] for command in commands], self.random.randint(0, len(commands)))
+        return list(self.call(verb, SCRIPT, len(keys), *keys, 0, *map(json.dumps, commands)))
 
     def choose_entries(self) -> list[Operation]:
         accounts, transfer = self.random.sample(accounts_of(self.soak.bank()), 2), self.soak.new_value()
@@ -101,13 +139,64 @@ class Teller(Caller):
         else:
             self.disconnect()
 
+    def transfer_by_script(self) -> None:
+        entries = self.choose_entries()
+        commands = [*map(encode, entries), ("INCR", self.counter)]
+        self.record("EVAL", entries, lambda: self.counted(lambda: self.evaluate("EVAL", commands)))
+
+    def transfer_to_computed_key(self) -> None:
+        payer, *others = self.random.sample(accounts_of(self.soak.bank()), ACCOUNTS)
+        transfer = self.soak.new_value()
+        debit, credit = Append(payer, 2 * transfer), Append(UNKNOWN_KEY, 2 * transfer + 1)
+
+        def run() -> list[Any]:
+            arguments = [encode(debit)[-1], encode(credit)[-1], self.counter, payer, *others]
+            replies = self.counted(lambda: self.call("EVAL", PAY_SCRIPT, 0, *arguments))
+            credit.key = others[len(replies[0]) // DIGITS % len(others)]
+            return replies
+        self.record("EVAL-computed", [Read(payer), debit, credit], run)
+
     def audit(self, bank: int) -> bool:
         """Returns whether the read has succeeded."""
-        txn = self.read(accounts_of(bank))
+        if self.random.random() < 0.5:
+            txn = self.read(accounts_of(bank))
+        else:
+            reads: list[Operation] = [Read(key) for key in accounts_of(bank)]
+            txn = self.record("EVAL_RO", reads, lambda: self.evaluate("EVAL_RO", list(map(encode, reads))))
         total = sum(amount_of(entry) for read in txn.operations if isinstance(read, Read) for entry in read.values)
         if total != 0:
             self.soak.fail(f"the accounts of bank {bank} have the sum {total}: {txn}")
         return txn.outcome is Outcome.DONE
+
+    def push_job(self) -> None:
+        key, job = lists_of(self.soak.bank())[0], self.soak.new_value()
+        self.record("RPUSH", [Append(reached(key), job)], lambda: [self.call("RPUSH", key, job) and UNKNOWN])
+
+    def move_job(self) -> None:
+        """A move from an empty list counts as failed, because it must have no effect."""
+        source, target = self.random.choice(list(itertools.pairwise(lists_of(self.soak.bank()))))
+        commands: dict[str, Command] = {"LMOVE": ("LMOVE", source, target, "LEFT", "RIGHT"),
+                                        "BLMOVE": ("BLMOVE", source, target, "LEFT", "RIGHT", 0.2),
+                                        "EVAL-move": ("EVAL", MOVE_SCRIPT, 1, source, target)}
+        label, arrival = self.random.choice(list(commands)), Append(reached(target), UNKNOWN)
+
+        def run() -> list[int]:
+            if (job := self.call(*commands[label])) is None:
+                raise NoResultError(Outcome.FAILED)
+            arrival.value = int(job)
+            return [UNKNOWN]
+        self.record(label, [arrival], run)
+
+    def read_queue(self, bank: int) -> bool:
+        """Returns whether the read has succeeded."""
+        keys = lists_of(bank)[::-1]
+        reads: list[Operation] = [Read(key) for key in keys]
+        label = self.random.choice(["MULTI", "EVAL_RO"])
+
+        def run() -> list[Any]:
+            lists = self.execute(reads) if label == "MULTI" else self.evaluate(label, list(map(encode, reads)))
+            return list(itertools.accumulate(lists))
+        return self.record(label, [Read(reached(key)) for key in keys], run).outcome is Outcome.DONE
 
     def move_to(self, node: Node) -> None:
         self.disconnect()
@@ -118,7 +207,11 @@ class Teller(Caller):
         if serving and (self.node not in serving or self.random.random() < 0.02):
             self.move_to(self.random.choice(serving))
         if serving:
-            self.random.choice([self.transfer, self.transfer_watched, lambda: self.audit(self.soak.bank())])()
+            actions: list[Callable[[], object]] = [
+                self.transfer, self.transfer_watched, self.transfer_by_script, self.transfer_to_computed_key,
+                self.push_job, self.push_job, self.move_job, self.move_job, self.move_job,
+                lambda: self.audit(self.soak.bank()), lambda: self.read_queue(self.soak.bank())]
+            self.random.choice(actions)()
 
 
 class Sharding(Resizing, Consistent):
@@ -198,7 +291,7 @@ class Sharding(Resizing, Consistent):
         reader = self.tellers[0]
         reader.move_to(self.random.choice(self.nodes))
         banks = range(self.first_bank, self.bank() + 1)
-        if not all(reader.audit(bank) for bank in banks):
+        if not all(reader.audit(bank) and reader.read_queue(bank) for bank in banks):
             raise NoResultError(Outcome.FAILED)
         if anomalies := find_anomalies(self.transactions):
             (self.dir / f"history-{self.rounds}").write_text("".join(f"{txn}\n" for txn in self.transactions))
@@ -211,7 +304,7 @@ class Sharding(Resizing, Consistent):
             keys = RESIDENTS[start:start + BATCH]
             if reader.call("MGET", *keys) != list(map(value_of, keys)):
                 self.fail(f"a key from {keys[0]} to {keys[-1]} is lost or has changed")
-        reader.call("DEL", *(account for bank in banks for account in accounts_of(bank)))
+        reader.call("DEL", *(key for bank in banks for key in accounts_of(bank) + lists_of(bank)))
         if (size := reader.call("DBSIZE")) != (expected := len(RESIDENTS) + len(counts) - counts.count(None)):
             self.fail(f"the database has {size} keys instead of {expected}")
         self.first_bank, self.last_value = banks.stop, banks.stop * TRANSFERS_PER_BANK
