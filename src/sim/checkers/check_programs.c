@@ -23,11 +23,14 @@ typedef struct search {
     cake__buf_t item;
     cake__buf_t result;
     cake__buf_t effects;
+    cake__program_t library; /* This program loads the functions. */
     uint32_t runs;
 
     /* These masks have a bit for each program. */
     unsigned successes;
     unsigned unknowns;
+    unsigned watchers; /* The WATCH and the read before these transactions have succeeded. */
+    unsigned function_callers;
     unsigned predecessors[CAKE__EPISODE_PROGRAMS];
 
     unsigned order[CAKE__EPISODE_PROGRAMS];
@@ -91,6 +94,8 @@ static void rewind_to(search_t *search, size_t length)
     cake__dataset_free(search->dataset);
     search->dataset = cake__dataset_new(&cake__libc_alloc);
     CAKE_ASSERT(search->dataset != NULL);
+    if (search->function_callers != 0)
+        (void)run_program(search, &search->library);
     search->hash = 0;
     for (size_t i = 0; i < length; i++) {
         if (search->episode->programs[search->order[i]].writes)
@@ -126,6 +131,19 @@ static void note_difference(search_t *search, size_t length, const cake__program
         *at = ' ';
 }
 
+/* A transaction commits only while its watched key has the value that the previous program has read. */
+static bool is_watch_intact(search_t *search, size_t length, unsigned index)
+{
+    if ((search->watchers >> index & 1) == 0)
+        return true;
+    const cake__program_t *read = &search->episode->programs[index - 1];
+    const cake_slice_t reply = run_program(search, read);
+    const bool is_intact = cake__slice_equal(reply, cake__buf_slice(&read->reply));
+    if (!is_intact)
+        note_difference(search, length, read, reply);
+    return is_intact;
+}
+
 /* Returns whether the order, which has the programs in `done`, can be completed with at most this many further programs
  * whose outcome is unknown. */
 static bool complete_order(search_t *search, unsigned done, unsigned unknowns_left)
@@ -145,6 +163,8 @@ static bool complete_order(search_t *search, unsigned done, unsigned unknowns_le
             continue;
         if (search->hash != hash)
             rewind_to(search, length);
+        if (!is_watch_intact(search, length, i))
+            continue;
         const cake_slice_t reply = normalize(program, run_program(search, program));
         const bool fits = is_unknown ? search->hash != hash
                                      : cake__slice_equal(reply, normalize(program, cake__buf_slice(&program->reply)));
@@ -167,19 +187,30 @@ static bool precedes(const cake__consistent_run_t *run, const cake__program_t *e
              second->outcome == CAKE__DEMAND_SUCCEEDED));
 }
 
+static bool has_succeeded(const cake__episode_t *episode, unsigned index)
+{
+    return episode->run->demands[episode->programs[index].number]->outcome == CAKE__DEMAND_SUCCEEDED;
+}
+
+/* WATCH has no place in the order, because it only restricts its transaction. */
 static void describe_history(search_t *search)
 {
     const cake__episode_t *episode = search->episode;
-    search->successes = search->unknowns = 0;
+    search->successes = search->unknowns = search->watchers = search->function_callers = 0;
     for (unsigned i = 0; i < episode->count; i++) {
         const cake__program_t *program = &episode->programs[i];
         const cake__demand_outcome_t outcome = episode->run->demands[program->number]->outcome;
-        search->successes |= (unsigned)(outcome == CAKE__DEMAND_SUCCEEDED) << i;
+        search->successes |= (unsigned)(has_succeeded(episode, i) && program->role != CAKE__WATCHES_KEY) << i;
+        if (program->role == CAKE__COMMITS_IF_UNCHANGED && has_succeeded(episode, i - 2) &&
+            has_succeeded(episode, i - 1))
+            search->watchers |= 1u << i;
+        search->function_callers |= (unsigned)program->calls_function << i;
         search->unknowns |= (unsigned)(outcome == CAKE__DEMAND_UNCERTAIN && program->writes) << i;
         search->predecessors[i] = 0;
         for (unsigned earlier = 0; earlier < i; earlier++)
             search->predecessors[i] |= (unsigned)precedes(episode->run, &episode->programs[earlier], program)
                                        << earlier;
+        search->predecessors[i] &= search->successes;
     }
 }
 
@@ -206,6 +237,8 @@ void cake__check_episodes(cake__consistent_run_t *run, const cake__trial_node_t 
     const cake__consistent_t *consistent = &run->ports[node->id - 1]->consistent;
     search_t search = {.item.alloc = &cake__libc_alloc};
     search.result = search.effects = search.item;
+    search.library = (cake__program_t){.count = 1, .is_transaction = true, .commands = search.item};
+    cake__put_library(&search.library.commands);
     search.runner = cake__runner_new(&(cake__runner_options_t){.context = consistent->context,
                                                                .dbs = 1u | 1u << run->log_dbs[1],
                                                                .executor = &consistent->home.executor,
@@ -219,6 +252,7 @@ void cake__check_episodes(cake__consistent_run_t *run, const cake__trial_node_t 
     cake__runner_free(search.runner);
     cake__dataset_free(search.dataset);
     cake__map_free(&search.visited);
+    cake__buf_free(&search.library.commands);
     cake__buf_free(&search.item);
     cake__buf_free(&search.result);
     cake__buf_free(&search.effects);

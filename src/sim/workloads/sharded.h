@@ -43,6 +43,7 @@ typedef enum cake__spread_verb {
 
     /* Only sharded_episodes.c sends the next three verbs. */
     CAKE__RUN_PROGRAM, /* The target is the role of the program, and `element` is its position in the episode. */
+    CAKE__LOAD_LIBRARY,
     CAKE__RAISE_COUNTER,
     CAKE__FOLLOW_COUNTER, /* If the target is 1, the script only reads. */
 
@@ -64,6 +65,7 @@ typedef struct cake__sharded_run {
     bool crosses_slots;             /* The scripts on the logs, the moves and the blocked clients use several slots. */
     uint32_t episode_one_in;        /* Of this many steps, one starts an episode. The value 0 means none. */
     struct cake__episode *episodes; /* The latest episode comes first. */
+    uint32_t library;               /* This request is the latest one that loads the functions, unless it is 0. */
     uint32_t known_lengths[CAKE__LOGS]; /* The latest read through the API has found these lengths and versions. */
     uint64_t known_versions[CAKE__LOGS];
     uint32_t move_one_in; /* Of this many steps, one orders a move. The value 0 leaves all moves to the planner. */
@@ -120,7 +122,7 @@ void cake__aim_at_locks(cake__consistent_run_t *run);
 /* sharded_episodes.c */
 void cake__start_episode(cake__consistent_run_t *run);
 void cake__add_program_commands(cake__pipeline_t *pipeline, cake__demand_t *demand);
-void cake__keep_program_reply(const cake__demand_t *demand, cake_slice_t bytes);
+void cake__keep_program_reply(cake__demand_t *demand, cake_slice_t bytes);
 /* Reads the keys of all episodes, and checks their histories. Time passes in this function. */
 void cake__end_episodes(cake__consistent_run_t *run);
 void cake__free_episodes(cake__sharded_run_t *sharded);

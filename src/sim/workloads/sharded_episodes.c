@@ -5,6 +5,7 @@
 
 #define EPISODES_MAX      400u /* The final round needs a request for each episode. */
 #define PIPELINE_PROGRAMS 4u
+#define WATCH_PROGRAMS    3u
 #define RIVALS            3u
 #define RIVAL_REQUESTS    600u /* A script starves if other clients complete this many requests while it waits. */
 
@@ -44,12 +45,13 @@ static void add_program(cake__pipeline_t *pipeline, cake__demand_t *demand)
     cake__episode_t *episode = demand->episode;
     cake__program_t *program = &episode->programs[demand->element];
     cake__buf_free(&program->commands);
-    *program = (cake__program_t){.number = demand->number,
+    *program = (cake__program_t){.role = (cake__program_role_t)demand->target,
+                                 .number = demand->number,
                                  .pipeline = pipeline->first,
                                  .commands.alloc = &cake__libc_alloc,
                                  .reply.alloc = &cake__libc_alloc};
     episode->count = demand->element + 1;
-    cake__draw_program(episode, program, (cake__program_role_t)demand->target);
+    cake__draw_program(episode, program);
     if (program->is_transaction)
         cake__pipeline_command(pipeline, "MULTI");
     cake__put_bytes(&pipeline->out, program->commands.data, program->commands.len);
@@ -64,6 +66,8 @@ void cake__add_program_commands(cake__pipeline_t *pipeline, cake__demand_t *dema
     const unsigned salt = pipeline->run->sharded->salt;
     if (demand->verb == CAKE__RUN_PROGRAM)
         add_program(pipeline, demand);
+    else if (demand->verb == CAKE__LOAD_LIBRARY)
+        cake__put_library(&pipeline->out);
     else if (demand->verb == CAKE__RAISE_COUNTER)
         cake__pipeline_command(pipeline, "INCR counter%u", salt);
     else
@@ -71,9 +75,12 @@ void cake__add_program_commands(cake__pipeline_t *pipeline, cake__demand_t *dema
                                draw_below(pipeline->run, 2) == 0 ? "counter" : "other", salt, salt);
 }
 
-void cake__keep_program_reply(const cake__demand_t *demand, cake_slice_t bytes)
+/* EXEC replies with null if a watched key has changed. */
+void cake__keep_program_reply(cake__demand_t *demand, cake_slice_t bytes)
 {
     cake__buf_t *reply = &demand->episode->programs[demand->element].reply;
+    if (demand->target == CAKE__COMMITS_IF_UNCHANGED && cake__slice_equal(bytes, cake__slice_str("*-1\r\n")))
+        demand->outcome = CAKE__DEMAND_REJECTED;
     cake__put_bytes(reply, bytes.data, bytes.len);
     note_bytes(demand->node, "result", demand->number, reply);
 }
@@ -89,6 +96,22 @@ static cake__demand_t next_program(cake__episode_t *episode, cake__program_role_
                             .element = episode->count};
 }
 
+/* A watch can outlast a failed transaction, so these programs must be the last ones of their connection. */
+static void add_watched_transaction(cake__pipeline_t *pipeline, cake__episode_t *episode)
+{
+    (void)cake__pipeline_add(pipeline, next_program(episode, CAKE__WATCHES_KEY));
+    (void)cake__pipeline_add(pipeline, next_program(episode, CAKE__READS_WATCHED_KEY));
+    (void)cake__pipeline_add(pipeline, next_program(episode, CAKE__COMMITS_IF_UNCHANGED));
+}
+
+/* The programs call functions only after a load has succeeded. */
+static void load_library(cake__consistent_run_t *run)
+{
+    const cake__demand_t load = {.kind = CAKE__DEMAND_SPREAD, .verb = CAKE__LOAD_LIBRARY};
+    if (!cake__has_library(run))
+        run->sharded->library = cake__send_alone(run, draw_node(run), load, CAKE__PATIENCE_MS)->first;
+}
+
 /* Most pipelines start while the previous one still runs. The episode saves room for its last program. */
 static void send_programs(void *arg)
 {
@@ -98,8 +121,15 @@ static void send_programs(void *arg)
     if (!trial->is_chaotic || cake__has_failed(trial) || !cake__may_send_more(run))
         return;
     const uint64_t latencies = episode->count == 0 || draw_below(run, 8) == 0 ? 24 : 3;
+    if (episode->count == 0)
+        load_library(run);
     cake__pipeline_t *pipeline = cake__pipeline_new(run, draw_node(run));
+    const bool watches = episode->count > 0 && draw_below(run, 8) == 0;
     uint32_t left = draw_below(run, 3) == 0 ? 1 + draw_below(run, PIPELINE_PROGRAMS) : 1;
+    if (watches && episode->count + WATCH_PROGRAMS < CAKE__EPISODE_PROGRAMS) {
+        add_watched_transaction(pipeline, episode);
+        left = 0;
+    }
     for (; left > 0 && episode->count + 1 < CAKE__EPISODE_PROGRAMS; left--)
         (void)cake__pipeline_add(pipeline,
                                  next_program(episode, episode->count == 0 ? CAKE__FILLS_KEYS : CAKE__USES_KEYS));

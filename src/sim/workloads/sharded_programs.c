@@ -1,7 +1,9 @@
 /* sharded_programs.c draws the text of a program (sharded_programs.h) from templates.
  *
  * An episode has three keys of each type. A letter names the type: c for strings, l, s, z and h for the collections, x
- * for streams, y for HyperLogLogs, and t for *leases*, which are strings that always get their TTL together.
+ * for streams, y for HyperLogLogs, and t for *leases*, which are strings that always get their TTL together. The
+ * leases of type u are hashes, whose only field has that TTL. The hashes of type f have fields with long TTLs. No template
+ * shows the order of those fields, because a copy between shards forgets whether its hash has ever had a TTL.
  *
  *   $a $b $c   the three keys in a random order      $n   the number of the request
  *   $k         one of the strings                    $r   a random number from 0 to 3
@@ -14,9 +16,18 @@
 #include <stdarg.h>
 #include <stdio.h>
 
-#define TYPES         "clszhxyt"
+#define TYPES         "clszhfxytu"
+#define LEASE_TYPES   "tu"
+#define WATCHED_TYPES "clszhf" /* Every change of such a key aborts a watched transaction. */
 #define KEYS_PER_TYPE 3u
 #define TEXT_BYTES    2048u
+
+/* Both functions run the script in their argument, so every script can also be a call of a function. */
+#define LIBRARY                                                                                                        \
+    "#!lua name=programs\n"                                                                                            \
+    "local function run(keys, args) return loadstring('local KEYS, redis = ... ' .. args[1])(keys, redis) end\n"       \
+    "redis.register_function('run', run)\n"                                                                            \
+    "redis.register_function{function_name='run_RO', callback=run, flags={'no-writes'}}"
 
 enum {
     WRITES = 1 << 0,
@@ -26,6 +37,7 @@ enum {
     FILLS = 1 << 4,           /* The first program runs this command for each key. */
     READS_ALL = 1 << 5,       /* The last program runs this command for each key. */
     COMPARES_CLOCKS = 1 << 6, /* The reply shows whether two shards have used the same time. */
+    LEAVES_TTL = 1 << 7,      /* The key could be evicted afterward. */
 };
 
 typedef struct template
@@ -39,10 +51,15 @@ template_t;
 static const template_t templates[] = {
     {"c", WRITES | FILLS, "SET $a $r"},
     {"c", READS_ALL, "GET $a"},
+    {"c", READS_ALL, "EXPIRETIME $a"},
     {"c", WRITES, "INCR $a"},
     {"c", 0, "MGET $a $b $c"},
     {"c", WRITES, "MSET $a $n $b $r"},
     {"c", WRITES, "MSETNX $a $n $b $r"},
+    {"c", WRITES, "MSETEX 2 $a $n $b $r XX KEEPTTL"},
+    {"c", WRITES | LEAVES_TTL, "MSETEX 2 $a $n $b $r NX EXAT 4$r00000000"},
+    {"c", WRITES | LEAVES_TTL, "MSETEX 3 $a $n $b $r $c $n EXAT 4$r00000000"},
+    {"c", WRITES, "MSETEX 2 $a $n $b $r PXAT 1"},
     {"c", WRITES, "BITOP OR $a $b $c"},
     {"c", 0, "LCS $a $b"},
     {"c", WRITES | IS_LUA, "put(call('SET',$b,(tonumber(call('GET',$a)) or 0)+$n))"},
@@ -108,6 +125,19 @@ static const template_t templates[] = {
     {"h", WRITES, "HDEL $a f$r"},
     {"h", WRITES | IS_LUA, "local v=call('HGETALL',$a) if v[1] then put(call('HSET',$b,unpack(v))) end"},
 
+    {"f", WRITES | FILLS, "HSET $a f$r $r f$r $n"},
+    {"f", READS_ALL, "HMGET $a f0 f1 f2 f3"},
+    {"f", READS_ALL, "HEXPIRETIME $a FIELDS 4 f0 f1 f2 f3"},
+    {"f", WRITES, "HEXPIREAT $a 4$r00000000 LT FIELDS 2 f$r f$r"},
+    {"f", WRITES, "HPEXPIREAT $a 1 FIELDS 2 f$r f$r"},
+    {"f", WRITES, "HSETEX $a EXAT 4$r00000000 FIELDS 1 f$r $n"},
+    {"f", WRITES, "HGETEX $a PERSIST FIELDS 2 f$r f$r"},
+    {"f", WRITES | IS_LUA,
+     "local t=call('HEXPIRETIME',$a,'FIELDS',1,'f$r')[1] put(call('HEXPIREAT',$b,math.max(t,1),'FIELDS',1,'f$r'))"},
+    {"f", WRITES | IS_LUA | COMPARES_CLOCKS,
+     "local function t(k) call('HSETEX',k,'EX',999999,'FIELDS',1,'g',1) "
+     "local v=call('HPEXPIRETIME',k,'FIELDS',1,'g') call('HDEL',k,'g') return v[1] end put(t($a)-t($b))"},
+
     {"x", WRITES | FILLS, "XGROUP CREATE $a g 0 MKSTREAM"},
     {"x", WRITES | FILLS, "XADD $a 1-* f $n"},
     {"x", READS_ALL, "XRANGE $a - +"},
@@ -123,21 +153,27 @@ static const template_t templates[] = {
     {"y", WRITES, "PFMERGE $a $b $c"},
 
     {"t", WRITES | FILLS, "SET $a 1 PX $t"},
+    {"t", WRITES, "MSETEX 3 $a 1 $b 1 $c 1 PX $t"},
     {"t", COUNTS_LEASES, "EXISTS $a $b $c"},
     {"t", IS_LUA, "put(call('EXISTS',$a)==call('EXISTS',$b))"},
 
-    {"clszh", WRITES, "RENAME $a $b"},
-    {"clszh", WRITES, "RENAMENX $a $b"},
-    {"clszh", WRITES, "COPY $a $b REPLACE"},
-    {"clszh", WRITES, "DEL $a $b"},
-    {"clszh", WRITES, "MOVE $a $d"},
-    {"clszh", WRITES, "COPY $a $b DB $d REPLACE"},
-    {"clszh", WRITES | IS_LUA, "call('SELECT',$d) put(call('COPY',$a,$b,'DB',0)) call('SELECT',0)"},
-    {"clszh", WRITES | IS_LUA, "if call('EXISTS',$c)+call('EXISTS',$a)<2 then call('DEL',$b) end"},
-    {"clszhxy", WRITES | IS_LUA, "if call('EXISTS',$b)+call('EXISTS',$a)<2 then call('INCR',$k) end"},
-    {"clszh", 0, "EXISTS $a $b $c"},
-    {"clszh", IS_LUA, "for i=1,40 do call('EXISTS',$a) end"},
-    {"clszh", IS_LUA, "if call('EXISTS',$a)==$r%2 then error('planned') end"},
+    {"u", WRITES | FILLS, "HSETEX $a PX $t FIELDS 1 f 1"},
+    {"u", WRITES | IS_LUA, "for _,k in ipairs({$a,$b,$c}) do call('HSETEX',k,'PX',$t,'FIELDS',1,'f',1) end"},
+    {"u", IS_LUA, "put(call('HEXISTS',$a,'f')==call('HEXISTS',$b,'f'))"},
+    {"u", IS_LUA, "put(call('HLEN',$a)==#call('HKEYS',$b))"},
+
+    {"clszhf", WRITES, "RENAME $a $b"},
+    {"clszhf", WRITES, "RENAMENX $a $b"},
+    {"clszhf", WRITES, "COPY $a $b REPLACE"},
+    {"clszhf", WRITES, "DEL $a $b"},
+    {"clszhf", WRITES, "MOVE $a $d"},
+    {"clszhf", WRITES, "COPY $a $b DB $d REPLACE"},
+    {"clszhf", WRITES | IS_LUA, "call('SELECT',$d) put(call('COPY',$a,$b,'DB',0)) call('SELECT',0)"},
+    {"clszhf", WRITES | IS_LUA, "if call('EXISTS',$c)+call('EXISTS',$a)<2 then call('DEL',$b) end"},
+    {"clszhfxy", WRITES | IS_LUA, "if call('EXISTS',$b)+call('EXISTS',$a)<2 then call('INCR',$k) end"},
+    {"clszhf", 0, "EXISTS $a $b $c"},
+    {"clszhf", IS_LUA, "for i=1,40 do call('EXISTS',$a) end"},
+    {"clszhf", IS_LUA, "if call('EXISTS',$a)==$r%2 then error('planned') end"},
     {"lszh", WRITES | IS_LUA, "call('INCR',$k) if call('EXISTS',$a)==1 then call('GET',$a) end"},
     {"lszh", IS_LUA | CATCHES, "put(redis.pcall('GET',$a)==false)"},
 };
@@ -156,6 +192,7 @@ typedef struct draft {
     char type;
     unsigned order[KEYS_PER_TYPE];
     bool is_script;
+    bool is_function;
     key_style_t most_hidden; /* The script names no key in a later style than this one. */
     bool script_writes;
     text_t keys; /* The script declares these keys. */
@@ -185,26 +222,47 @@ static bool has_one_time(const cake__consistent_run_t *run)
     return (run->trial->plan.kinds & CAKE_SIM_CLOCK) == 0;
 }
 
+static bool is_lease(char type)
+{
+    return strchr(LEASE_TYPES, type) != NULL;
+}
+
+bool cake__has_library(const cake__consistent_run_t *run)
+{
+    return run->sharded->library != 0 && run->demands[run->sharded->library]->outcome == CAKE__DEMAND_SUCCEEDED;
+}
+
+void cake__put_library(cake__buf_t *commands)
+{
+    text_t text = {0};
+    append(&text, "*4\r\n$8\r\nFUNCTION\r\n$4\r\nLOAD\r\n$7\r\nREPLACE\r\n$%zu\r\n%s\r\n", strlen(LIBRARY), LIBRARY);
+    cake__put_bytes(commands, text.bytes, text.len);
+}
+
 /* An eviction would delete a single lease. */
 void cake__draw_key_types(cake__episode_t *episode)
 {
-    static const char types[] = "cclllsszzhxyt";
+    static const char types[] = "cclllsszzhfxy" LEASE_TYPES;
     const cake__consistent_run_t *run = episode->run;
     const bool has_leases = run->policy == NULL && has_one_time(run);
-    episode->types[0] = episode->types[1] = types[cake__consistent_below(run, strlen(types) - !has_leases)];
+    const size_t lasting = strlen(types) - strlen(LEASE_TYPES);
+    episode->types[0] = episode->types[1] = types[cake__consistent_below(run, has_leases ? strlen(types) : lasting)];
     if (cake__consistent_below(run, 3) == 0)
-        episode->types[1] = types[cake__consistent_below(run, strlen(types) - 1)];
+        episode->types[1] = types[cake__consistent_below(run, lasting)];
 }
 
 /* ---- Templates --------------------------------------------------------------------------------------------------- */
 
-/* A computed key depends on the value of the first string. */
+/* A computed key depends on the value of the first string. A function may have kept to its declared keys in earlier
+ * runs, so a pipeline promises no order for its hidden keys. */
 static void append_key(draft_t *draft, char type, unsigned index)
 {
     const char *prefix = draft->episode->prefix;
-    const key_style_t style = draft->is_script ? draw_below(draft, draft->most_hidden + 1) : KEY_DECLARED;
+    key_style_t style = draft->is_script ? draw_below(draft, draft->most_hidden + 1) : KEY_DECLARED;
+    if (style == KEY_COMPUTED && is_lease(type)) /* Two keys could coincide, and a write would then omit a lease. */
+        style = KEY_LITERAL;
     const unsigned bit = (unsigned)(strchr(TYPES, type) - TYPES) * KEYS_PER_TYPE + index;
-    draft->program->keys |= style == KEY_DECLARED ? 1u << bit : UINT32_MAX;
+    draft->program->keys |= style == KEY_DECLARED ? 1u << bit : draft->is_function ? 0 : UINT32_MAX;
     if (!draft->is_script) {
         append(&draft->text, "%s%c%u", prefix, type, index);
     } else if (style == KEY_DECLARED) {
@@ -243,18 +301,24 @@ static void expand(draft_t *draft, const char *text, size_t len)
     }
 }
 
-/* Also draws the type and the order of the keys. A lease is written only together with the others. */
-static const template_t *draw_template(draft_t *draft, unsigned excluded)
+static void draw_order(draft_t *draft)
 {
     const unsigned first = draw_below(draft, KEYS_PER_TYPE), step = 1 + draw_below(draft, 2);
     for (unsigned i = 0; i < KEYS_PER_TYPE; i++)
         draft->order[i] = (first + i * step) % KEYS_PER_TYPE;
+}
+
+/* Also draws the type and the order of the keys. A lease is written only together with the others. */
+static const template_t *draw_template(draft_t *draft, unsigned excluded)
+{
+    draw_order(draft);
+    excluded |= draft->episode->run->policy != NULL ? LEAVES_TTL : 0;
     for (;;) {
         draft->type = draw_below(draft, 6) == 0 ? (char)'c' : draft->episode->types[draw_below(draft, 2)];
         for (size_t tries = 0; tries < CAKE_COUNT_OF(templates); tries++) {
             const template_t *template = &templates[draw_below(draft, CAKE_COUNT_OF(templates))];
             if (strchr(template->types, draft->type) != NULL &&
-                (template->flags & (excluded | (draft->type == 't' ? WRITES : 0))) == 0)
+                (template->flags & (excluded | (is_lease(draft->type) ? FILLS : 0))) == 0)
                 return template;
         }
     }
@@ -312,15 +376,23 @@ static void add_script(draft_t *draft)
     const unsigned excluded = COUNTS_LEASES | (only_reads ? WRITES : 0) | (cake__may_scripts_fail(run) ? CATCHES : 0) |
                               (has_one_time(run) ? 0 : COMPARES_CLOCKS);
     draft->is_script = true;
+    draft->is_function = cake__has_library(run) && draw_below(draft, 3) == 0;
     draft->script_writes = false;
     draft->most_hidden = draw_below(draft, KEY_STYLES);
     draft->keys.len = draft->key_count = 0;
     draft->keys.bytes[0] = '\0';
-    append(&draft->text, "EVAL%s local\tr,call={},redis.call;local\tfunction\tput(v)r[#r+1]=v\tend\t",
-           only_reads && draw_below(draft, 2) == 0 ? "_RO" : "");
+    append(&draft->text, "local\tr,call={},redis.call;local\tfunction\tput(v)r[#r+1]=v\tend\t");
     for (uint32_t left = 1 + draw_below(draft, 3); left > 0; left--)
         add_statement(draft, draw_template(draft, excluded));
-    append(&draft->text, "return\tr %u%s", draft->key_count, draft->keys.bytes);
+    append(&draft->text, "return\tr");
+    const text_t body = draft->text;
+    const char *suffix = only_reads && draw_below(draft, 2) == 0 ? "_RO" : "";
+    draft->text.len = 0;
+    if (draft->is_function)
+        append(&draft->text, "FCALL%s run%s %u%s %s", suffix, suffix, draft->key_count, draft->keys.bytes, body.bytes);
+    else
+        append(&draft->text, "EVAL%s %s %u%s", suffix, body.bytes, draft->key_count, draft->keys.bytes);
+    draft->program->calls_function |= draft->is_function;
     draft->program->writes |= draft->script_writes;
     draft->is_script = false;
     end_command(draft);
@@ -337,7 +409,7 @@ static void add_for_each_key(draft_t *draft, unsigned flag)
         draft->type = *type;
         for (unsigned key = 0; key < KEYS_PER_TYPE; key++) {
             draft->order[0] = key;
-            if (flag == FILLS && key > 0 && strchr("xt", *type) == NULL && draw_below(draft, 3) == 0)
+            if (flag == FILLS && key > 0 && strchr("x" LEASE_TYPES, *type) == NULL && draw_below(draft, 3) == 0)
                 continue;
             for (const template_t *template = templates; template <templates + CAKE_COUNT_OF(templates); template ++) {
                 if (template->types[0] == *type && (template->flags & flag) != 0)
@@ -367,13 +439,40 @@ static void add_transaction(draft_t *draft)
     }
 }
 
-void cake__draw_program(const cake__episode_t *episode, cake__program_t *program, cake__program_role_t role)
+static void add_watch(draft_t *draft)
 {
+    draft->type = draft->episode->types[draw_below(draft, 2)];
+    if (strchr(WATCHED_TYPES, draft->type) == NULL)
+        draft->type = 'c';
+    draw_order(draft);
+    add_command(draft, &(template_t){.text = draw_below(draft, 2) == 0 ? "WATCH $a" : "WATCH $a $k"});
+}
+
+/* Reads the whole value of a key that the previous program has watched. */
+static void add_watched_read(draft_t *draft)
+{
+    const unsigned bit = 31u - (unsigned)__builtin_clz(draft->program[-1].keys);
+    const template_t *read = templates;
+    draft->type = TYPES[bit / KEYS_PER_TYPE];
+    draft->order[0] = bit % KEYS_PER_TYPE;
+    while (read->types[0] != draft->type || (read->flags & READS_ALL) == 0)
+        read++;
+    add_command(draft, read);
+}
+
+void cake__draw_program(const cake__episode_t *episode, cake__program_t *program)
+{
+    const cake__program_role_t role = program->role;
     draft_t draft = {.episode = episode, .program = program};
     const uint32_t choice = draw_below(&draft, 10);
     draft.duration_ms = 1 + draw_below(&draft, 20 * episode->run->trial->plan.latency_max_ns / CAKE_NS_PER_MS);
-    program->is_transaction = role != CAKE__USES_KEYS || choice < 2;
-    if (role == CAKE__FILLS_KEYS)
+    program->is_transaction =
+        role == CAKE__USES_KEYS ? choice < 2 : role != CAKE__WATCHES_KEY && role != CAKE__READS_WATCHED_KEY;
+    if (role == CAKE__WATCHES_KEY)
+        add_watch(&draft);
+    else if (role == CAKE__READS_WATCHED_KEY)
+        add_watched_read(&draft);
+    else if (role == CAKE__FILLS_KEYS)
         add_for_each_key(&draft, FILLS);
     else if (role == CAKE__READS_KEYS)
         add_final_reads(&draft);

@@ -6,7 +6,10 @@
  *
  * A *program* is one command, script or MULTI. An *episode* is a dozen programs on keys of their own, which clients on
  * all nodes send at about the same time. A last program reads those keys after the faults. An episode is small enough
- * for a search, so the programs need no common key that records their order. Such a key would hide missing locks. */
+ * for a search, so the programs need no common key that records their order. Such a key would hide missing locks.
+ *
+ * A watched transaction takes three programs of one connection: WATCH, a read of the watched key, and the transaction. If
+ * EXEC succeeds, the read must have the same reply at the moment of the transaction. */
 #ifndef CAKE_SIM_WORKLOADS_SHARDED_PROGRAMS_H
 #define CAKE_SIM_WORKLOADS_SHARDED_PROGRAMS_H
 
@@ -14,13 +17,24 @@
 
 #define CAKE__EPISODE_PROGRAMS 12u
 
+typedef enum cake__program_role {
+    CAKE__FILLS_KEYS,
+    CAKE__USES_KEYS,
+    CAKE__READS_KEYS,
+    CAKE__WATCHES_KEY,
+    CAKE__READS_WATCHED_KEY,
+    CAKE__COMMITS_IF_UNCHANGED,
+} cake__program_role_t;
+
 typedef struct cake__program {
+    cake__program_role_t role;
     uint32_t number;   /* This request has sent the program. */
     uint32_t pipeline; /* This request is the first one of the same connection. */
     uint32_t keys;     /* The mask has a bit for each key that the program names, or all bits if it hides a key. */
     uint32_t count;    /* The buffer has this many commands, without MULTI and EXEC. */
     bool is_transaction;
     bool writes;
+    bool calls_function;
     bool counts_leases; /* The reply is the number of keys that expire together, so it must be none or all of them. */
     cake__buf_t commands;
     cake__buf_t reply;
@@ -36,16 +50,13 @@ typedef struct cake__episode {
     cake__program_t programs[CAKE__EPISODE_PROGRAMS];
 } cake__episode_t;
 
-typedef enum cake__program_role {
-    CAKE__FILLS_KEYS,
-    CAKE__USES_KEYS,
-    CAKE__READS_KEYS,
-} cake__program_role_t;
-
 /* sharded_programs.c */
 void cake__draw_key_types(cake__episode_t *episode);
-/* The program must have its number, and no commands. */
-void cake__draw_program(const cake__episode_t *episode, cake__program_t *program, cake__program_role_t role);
+/* The program must have its role and its number, and no commands. */
+void cake__draw_program(const cake__episode_t *episode, cake__program_t *program);
+/* Appends the command that loads the functions of the programs. */
+void cake__put_library(cake__buf_t *commands);
+bool cake__has_library(const cake__consistent_run_t *run);
 
 /* check_programs.c */
 /* Replays the episodes on an unsharded database. The node only lends its table of commands and its clock. */
