@@ -7,6 +7,7 @@ sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
 from processes import Tls, free_port, main, refused, run, wait_for
 from support.consistent import REDIS, get_info, wait_for_voters
 from support.redis_client import Client
+from support.sharded_database import wait_for_spread
 
 LIBRARY = "#!lua name=lib\nredis.register_function('f', function() return %d end)"
 
@@ -105,6 +106,18 @@ def test_a_client_can_read_from_the_replicas_of_a_shard(cluster):
     wait_for("the replicas", lambda: all(sorted(nodes) == sorted(ports) for _, _, nodes in get_map(reader)))
     assert pipeline(reader, ["MULTI"], ["SET", "a", 1], ["EXEC"])[2] == [b"OK"]
     assert [client("GET", "a") for client in clients.values()] == [b"1"] * 3
+
+
+def test_a_node_without_slots_lists_no_keys(cluster):
+    for _ in range(4):
+        if len(cluster.nodes) == 3:
+            wait_for_spread(cluster.nodes)
+            assert cluster.nodes[0].run("shards", "--pause").status == 0
+        cluster.add("--redis-db", "0=consistent,sharded", "--redis-cluster", str(port := free_port()))
+    client = Client(port)
+    wait_for("three primaries", lambda: b"cluster_size:3" in client("CLUSTER", "INFO"))
+    assert client("DBSIZE") == 0
+    assert pipeline(client, ["KEYS", "*"], ["SCAN", 0], ["RANDOMKEY"]) == [[], [b"0", []], None]
 
 
 def test_the_port_has_the_tls_and_the_users_of_the_redis_port(cluster):

@@ -544,6 +544,27 @@ static void all_shards_use_the_same_time(void **state)
     close_fixture(&fixture);
 }
 
+static void a_delay_does_not_divide_the_time(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    cake__world_slow_link(fixture.site.test.voting.cluster.world, 1, 3, 1200 * CAKE_NS_PER_MS);
+    assert_script(&fixture, "R('SET',own,1,'EX',90) return R('SET',far,1,'EX',90)", "+OK;");
+    move_nodes_apart(&fixture.site);
+    assert_script(&fixture, "return R('PEXPIRETIME',own)-R('PEXPIRETIME',far)", ":0;");
+    close_fixture(&fixture);
+}
+
+static void a_clock_that_is_ahead_does_not_fail_a_script(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    cake__host_jump_clock(fixture.site.test.voting.cluster.members[3].host, 1500);
+    assert_script(&fixture, "R('INCR',own) return R('INCR',far)", ":1;");
+    assert_in_range(fixture.rounds, 2, 3);
+    close_fixture(&fixture);
+}
+
 static cake__shard_refusal_t read_as_of(fixture_t *fixture, test_key_t key, int64_t from_now_ms)
 {
     char command[64];
@@ -694,6 +715,8 @@ int main(void)
         cmocka_unit_test(a_listing_in_a_script_waits_for_the_locks_of_its_host),
         cmocka_unit_test(a_lock_that_stays_is_not_blamed_on_the_script),
         cmocka_unit_test(all_shards_use_the_same_time),
+        cmocka_unit_test(a_delay_does_not_divide_the_time),
+        cmocka_unit_test(a_clock_that_is_ahead_does_not_fail_a_script),
         cmocka_unit_test(a_shard_refuses_a_time_before_an_expiry_and_ignores_a_wrong_clock),
         cmocka_unit_test(expiries_refuse_no_other_keys_and_none_is_forgotten),
         cmocka_unit_test(a_full_shard_rejects_the_whole_script),

@@ -79,7 +79,7 @@ bool cake__shard_verdict_decode(cake_slice_t bytes, cake__shard_verdict_t *out)
 {
     cake__reader_t reader = cake__reader(bytes.data, bytes.len);
     out->refusal = (cake__shard_refusal_t)cake__get_at_most(&reader, CAKE__REFUSED_REMOTE);
-    const uint64_t bits = cake__get_at_most(&reader, 4 * CAKE__HAS_MESSAGES - 1);
+    const uint64_t bits = cake__get_at_most(&reader, 4 * CAKE__IS_LATE - 1);
     out->flag = (bits & 1) != 0;
     out->notes = (unsigned)(bits >> 1);
     out->sharded_dbs = (uint32_t)cake__get_at_most(&reader, UINT16_MAX);

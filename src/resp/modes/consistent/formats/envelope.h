@@ -80,10 +80,11 @@ typedef enum cake__envelope_flag {
     CAKE__BUNDLE = 1 << 6,      /* The transaction is refused as full if it needs a worker or a command is rejected. */
     CAKE__PULLS_AHEAD = 1 << 7, /* PULL continues after the previous piece, which the target has not staged yet. */
 
-    /* A leader without CAKE__FEATURE_CROSS_SHARD ignores the next four flags, and rejects the last two. */
+    /* A leader without CAKE__FEATURE_CROSS_SHARD ignores the next five flags, and rejects the last two. */
     CAKE__KNOWS_HOSTS = 1 << 8, /* The sender understands notes, and can run a unit that uses several shards. */
     CAKE__HOSTS = 1 << 9,       /* The shard is the host of the unit, and `data` has a transcript (transcript.h). */
     CAKE__RESERVES = 1 << 10,   /* The route reserves the keys of the unit for patience_ms. */
+    CAKE__NEEDS_TIME = 1 << 11, /* The item is refused if clock_ms is too old, instead of running at another time. */
     CAKE__IS_STAGED = 1 << 15,  /* The target has received the value with `checksum` in pieces. */
     CAKE__IS_TIMED = 1 << 16,   /* The encoding includes begun_ms and clock_ms. */
     CAKE__SWAPS = 1 << 17,      /* The vote covers a SWAPDB, and the encoding includes new_version and new_owners. */
@@ -164,6 +165,7 @@ typedef enum cake__verdict_note {
     CAKE__HAS_CALLED = 1 << 1,  /* The result of the host depends on the results of its transcript. */
     CAKE__IS_RESERVED = 1 << 2, /* The key is not locked, but a transaction with a host has reserved it. */
     CAKE__HAS_MESSAGES = 1 << 3, /* The commit of the prepared item will publish messages or keyspace events. */
+    CAKE__IS_LATE = 1 << 4,      /* The item is refused as changed, because its time is too old. */
 } cake__verdict_note_t;
 
 typedef struct cake__shard_verdict {

@@ -483,6 +483,8 @@ bool cake__guard_admit_item(cake__runner_t *runner)
     const cake__envelope_t *envelope = &shard_state->invocation.envelope;
     if (!shard_state->is_valid)
         return cake__refuse(runner, CAKE__REFUSED_FAILED);
+    if (!cake__shared_time_admit(runner))
+        return false;
     if ((envelope->flags & CAKE__BUNDLE) != 0 && runner->is_on_worker)
         return cake__refuse(runner, CAKE__REFUSED_FULL);
     for (unsigned db = 0; envelope->dbs >> db != 0; db++) {

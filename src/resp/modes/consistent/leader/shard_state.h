@@ -282,6 +282,8 @@ static inline bool cake__decline(struct cake__runner *runner, cake__shard_refusa
 /* shared_time.c */
 /* Determines the age of the envelope's transaction, and makes its time the current one until the next function. */
 void cake__shared_time_adopt(struct cake__runner *runner);
+/* Returns false after a refusal if the item needs its time, which the shard has not adopted because of its age. */
+bool cake__shared_time_admit(struct cake__runner *runner);
 void cake__shared_time_leave(struct cake__runner *runner);
 void cake__expiries_reset(cake__shard_state_t *shard_state, uint64_t now_ms);
 /* The next two functions refer to a key of the current database, and to the current time. */

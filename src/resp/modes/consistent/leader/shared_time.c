@@ -3,7 +3,10 @@
  * That reading is a little older than the leader's clock, so the leader may already have deleted a key that was alive
  * at that time. Two keys expire at 100, the transaction has the time 99, and only the first shard has reached 100: the
  * transaction would see just the second key. The leader therefore remembers when it has expired which key, and refuses
- * the transaction, which starts again with a newer time. */
+ * the transaction, which starts again with a newer time.
+ *
+ * A shard cannot tell a delayed envelope from a clock that is behind. It therefore refuses a reading that is too old,
+ * until the coordinator has ruled out a delay. */
 #include "resp/modes/consistent/leader/runner.h"
 
 #define SKEW_MAX_MS 1000u /* A shard ignores the time of a node whose clock differs more, which protects its keys. */
@@ -36,6 +39,17 @@ void cake__shared_time_adopt(cake__runner_t *runner)
                                   begun_ms <= envelope->clock_ms + SKEW_MAX_MS;
     if (invocation->has_shared_time)
         runner->context.txn.now_ms = envelope->clock_ms;
+}
+
+bool cake__shared_time_admit(cake__runner_t *runner)
+{
+    cake__invocation_t *invocation = &runner->shard_state.invocation;
+    const cake__envelope_t *envelope = &invocation->envelope;
+    if ((envelope->flags & CAKE__NEEDS_TIME) == 0 || envelope->clock_ms == 0 ||
+        runner->wall_ms <= envelope->clock_ms + envelope->waited_ms + SKEW_MAX_MS)
+        return true;
+    invocation->verdict.notes |= CAKE__IS_LATE;
+    return cake__refuse(runner, CAKE__REFUSED_CHANGED);
 }
 
 void cake__shared_time_leave(cake__runner_t *runner)

@@ -20,6 +20,8 @@
 #define CHAIN_MS        1500u /* Units that could only run one after the other stay in their bundle for this long. */
 #define CLOCK_AGE_MS    250u /* An attempt that still waits after this time starts again, because its TTLs have aged. */
 #define SAVED_MS        10u  /* A decider without keys costs further entries, so it has to save this much time. */
+#define LATE_MS         1000u /* A shard accepts the time of an envelope whose delay is shorter. */
+#define LATE_ATTEMPTS   4u    /* So many delays, each twice as long as the last, would exceed the default timeout. */
 
 /* These envelopes wait so long for the node's next request to their shard, which saves a log entry and its syncs. */
 #define COMMIT_SLACK_MS 1u
@@ -90,9 +92,18 @@ static void retry_step(cake__routing_t *route, const cake__route_part_t *part, v
         cake__coordinator_fail(route, part, CAKE_ENOTENOUGHNODES);
 }
 
+/* A shard also tolerates the time that the route has already waited, so each refusal requires a longer delay. */
+static void note_late_attempt(cake__routing_t *route)
+{
+    const uint64_t waited_ns = cake__now_ns(route->consistent->store->env) - route->start_ns;
+    route->has_skew = ++route->late_attempts >= LATE_ATTEMPTS || waited_ns < LATE_MS * CAKE_NS_PER_MS;
+}
+
 void cake__coordinator_retry(cake__routing_t *route, const cake__route_part_t *part)
 {
     cake__coordinator_abort(route);
+    if ((part->verdict.notes & CAKE__IS_LATE) != 0)
+        note_late_attempt(route);
     if (part->refusal != CAKE__REFUSED_LOCKED)
         (void)cake__route_queue(route, route->woken_slot);
     if (part->refusal == CAKE__REFUSED_FENCED)
@@ -127,11 +138,11 @@ static void merge_results(cake__routing_t *route, const cake__route_part_t *veto
 
 static void merge_all_results(cake__routing_t *route)
 {
-    cake__route_part_t *whole = route->decider != NULL ? route->decider : route->parts[0];
-    if (!route->is_whole) {
+    if (!route->is_whole) { /* A listing on a node without slots has no parts. */
         merge_results(route, NULL);
         return;
     }
+    cake__route_part_t *whole = route->decider != NULL ? route->decider : route->parts[0];
     cake__buf_free(&route->outcome);
     route->outcome = whole->bytes;
     whole->bytes = (cake__buf_t){.alloc = route->outcome.alloc};

@@ -471,7 +471,7 @@ void cake__part_send(cake__route_part_t *part)
         part->envelope.waited_ms = (cake__now_ns(env) - route->start_ns) / CAKE_NS_PER_MS;
     if (route->is_timed) {
         route->begun_ms = route->begun_ms != 0 ? route->begun_ms : cake__wall_ms(env) - part->envelope.waited_ms;
-        part->envelope.flags |= CAKE__IS_TIMED;
+        part->envelope.flags |= CAKE__IS_TIMED | (route->has_skew ? 0 : CAKE__NEEDS_TIME);
         part->envelope.begun_ms = route->begun_ms;
         part->envelope.clock_ms = route->clock_ms;
     }

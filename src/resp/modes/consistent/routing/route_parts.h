@@ -120,6 +120,8 @@ struct cake__routing {
     bool is_timed;    /* The envelopes have the next two members. */
     uint64_t begun_ms;
     uint64_t clock_ms;
+    unsigned late_attempts; /* A shard has refused so many attempts because their time was too old. */
+    bool has_skew;          /* No delay explains those refusals, so the shards may use their own clocks. */
 
     cake_work_t work;
     void (*compute)(cake__routing_t *route); /* A worker thread owns the route while this function is set. */
