@@ -104,6 +104,20 @@ def test_a_script_without_declared_keys_needs_no_home_group(cluster: Cluster) ->
     assert second.client("MGET", first.key, second.key) == [b"1", b"2"]
 
 
+def test_a_library_is_acknowledged_only_if_all_shards_have_it(cluster: Cluster) -> None:
+    shards = start_shards(cluster, "--redis-replicas=1")
+    home = shards[0].node.ask("GET", "/cluster/shards").json()["shards"][0]["leader"]
+    client, victim = shards[home - 1].client, shards[home % 3]
+    library = "#!lua name=library\nredis.register_function('f', function() return 7 end)"
+    victim.node.kill()
+    error = str(client("FUNCTION", "LOAD", library))
+    assert error.startswith("UNCERTAIN") and f"shard {victim.number}" in error, error
+    assert "already exists" in str(client("FUNCTION", "LOAD", library)) and len(client("SCRIPT", "LOAD", PAY)) == 40
+    victim.node.start()
+    wait_for("the library", lambda: client("FUNCTION", "LOAD", "REPLACE", library) == b"library")
+    assert client("FCALL", "f", 1, victim.key) == 7
+
+
 def get_metrics(node: Node, *names: str) -> list[float]:
     samples = dict(line.rsplit(" ", 1) for line in node.ask("GET", "/metrics").body.decode().splitlines())
     return [float(samples[f"datacake_shards_{name}"]) for name in names]

@@ -390,7 +390,7 @@ static void tend_shard(cake__shard_t *shard, const cake__planned_shard_t *planne
     if (!has_reported(shard) || !has_reported(&consistent->home))
         return;
     if (digest != 0 && digest != consistent->home.report.catalog_digest && !shard->is_updating) {
-        shard->is_updating = cake__catalog_spread(consistent, shard->number, on_catalog_copied, shard) == 0;
+        shard->is_updating = cake__catalog_spread(consistent, shard->number, NULL, on_catalog_copied, shard) == 0;
         shard->calls += shard->is_updating;
         cake__shard_survey(&consistent->home, NULL);
     }

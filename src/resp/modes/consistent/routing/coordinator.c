@@ -12,6 +12,7 @@
 
 #include "group/group.h"
 #include "resp/modes/consistent/routing/coordinator.h"
+#include "resp/protocol/reply_reader.h"
 #include "store/frontend.h"
 
 #define READ_ATTEMPTS   3u    /* A read uses locks after this many attempts. */
@@ -153,20 +154,29 @@ static void answer_now(cake__routing_t *route)
     cake__route_answer(route, 0);
 }
 
-/* Returns false if the answer has to wait until the shards have the new catalog. */
-static bool spread_catalog(cake__routing_t *route)
+/* A client sends a missing script again, but cannot notice an outdated function. A change of the functions therefore
+ * succeeds only if all shards have it. */
+static void answer_with_catalog(cake__routing_t *route)
 {
-    route->step = answer_now;
-    if (!route->changes_catalog || cake__catalog_spread(route->consistent, CAKE__HOME, cake__route_resume, route) != 0)
-        return true;
-    route->pending++;
-    return false;
+    CAKE__SHARDS_FOR_EACH(shard, &route->consistent->sharding)
+    {
+        if (route->lacks_functions && !cake__shard_is_ready(shard) &&
+            cake__shards_own_buckets(route->consistent, shard->number))
+            route->failed_shard = shard->number;
+    }
+    cake__route_answer(route, route->lacks_functions ? CAKE_EUNCERTAIN : 0);
 }
 
 static void answer_after_catalog(cake__routing_t *route)
 {
-    if (spread_catalog(route))
-        answer_now(route);
+    route->lacks_functions = route->changes_functions && !cake__reply_is_error(cake__part_reply(route->decider));
+    route->step = answer_with_catalog;
+    if (route->changes_catalog &&
+        cake__catalog_spread(route->consistent, CAKE__HOME, route->lacks_functions ? &route->lacks_functions : NULL,
+                             cake__route_resume, route) == 0)
+        route->pending++;
+    else
+        answer_with_catalog(route);
 }
 
 void cake__coordinator_answer(cake__routing_t *route)

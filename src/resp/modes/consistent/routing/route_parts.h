@@ -160,7 +160,9 @@ struct cake__routing {
     bool is_whole;   /* The only part has the unchanged item, so its result needs no merging. */
     bool is_ordered; /* The parts prepare one after the other. */
     bool changes_catalog;
-    uint64_t woken_slot; /* After a refusal, the pop of a woken client enters this queue. Other routes have 0. */
+    bool changes_functions;
+    bool lacks_functions; /* A shard may not have the changed functions yet. */
+    uint64_t woken_slot;  /* After a refusal, the pop of a woken client enters this queue. Other routes have 0. */
     unsigned attempts;
     uint64_t attempt_ns;
     uint64_t fenced_ms; /* The latest attempt that was fenced has run this long, so the next one gets more patience. */

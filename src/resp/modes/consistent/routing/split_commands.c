@@ -138,6 +138,7 @@ static bool choose_destinations(cake__routing_t *route, const cake__route_part_t
         if (cake__runs_scripts(command))
             cake__put_u64(&route->scripts, at);
         route->changes_catalog |= changes_catalog(route, command);
+        route->changes_functions |= command->role == ROLE_FUNCTION && changes_catalog(route, command);
         if (!cake__has_no_effects(command))
             route->isolation = CAKE__WRITES;
         else if ((command->flags & CMD_WATCH) != 0)

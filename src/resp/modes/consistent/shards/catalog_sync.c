@@ -13,13 +13,22 @@ typedef struct {
     size_t pending;
     cake_event_fn fn;
     void *arg;
+    bool *has_failed; /* Unless the pointer is NULL, the copy must reach all owners of buckets. */
 } catalog_copy_t;
 
 static int fetch_catalog(catalog_copy_t *copy, uint64_t base);
 
+/* A shard that does not exist has no buckets. */
+static void note_result(const catalog_copy_t *copy, int err, const cake__shard_verdict_t *verdict)
+{
+    if (copy->has_failed != NULL && err != CAKE_ENOTFOUND)
+        *copy->has_failed |= err != 0 || (verdict != NULL && verdict->refusal != CAKE__ACCEPTED);
+}
+
 static void on_catalog_stored(int err, const cake__shard_verdict_t *verdict, void *arg)
 {
     catalog_copy_t *copy = arg;
+    note_result(copy, err, verdict);
     copy->lacks_base |= err == 0 && verdict->refusal == CAKE__REFUSED_CHANGED;
     if (--copy->pending > 0 || (copy->lacks_base && copy->base != 0 && fetch_catalog(copy, 0) == 0))
         return;
@@ -31,7 +40,17 @@ static void on_catalog_stored(int err, const cake__shard_verdict_t *verdict, voi
 /* The planner updates a shard that misses the copy. */
 static bool is_copy_abandoned(void *arg, bool is_delayed)
 {
-    return is_delayed && ((const catalog_copy_t *)arg)->number == CAKE__HOME;
+    const catalog_copy_t *copy = arg;
+    return is_delayed && copy->number == CAKE__HOME && copy->has_failed == NULL;
+}
+
+static bool is_receiver(const catalog_copy_t *copy, const cake__shard_t *shard)
+{
+    if (copy->number != CAKE__HOME)
+        return shard->number == copy->number;
+    return shard->number != CAKE__HOME &&
+           (cake__shard_is_ready(shard) ||
+            (copy->has_failed != NULL && cake__shards_own_buckets(copy->consistent, shard->number)));
 }
 
 static void on_catalog(int err, const cake__shard_verdict_t *verdict, void *arg)
@@ -42,12 +61,13 @@ static void on_catalog(int err, const cake__shard_verdict_t *verdict, void *arg)
         copy->consistent->sharding.catalog_version = verdict->version;
     CAKE__SHARDS_FOR_EACH(shard, &copy->consistent->sharding)
     {
-        if (!has_catalog || shard->number == CAKE__HOME ||
-            (copy->number == CAKE__HOME ? !cake__shard_is_ready(shard) : shard->number != copy->number))
+        if (!has_catalog || !is_receiver(copy, shard))
             continue;
         const cake__envelope_t envelope = {CAKE__VERB_PUT_CATALOG, .version = verdict->version,
                                            .base_version = copy->base, .data = verdict->data};
-        copy->pending += cake__shard_send(shard, &envelope, NULL, on_catalog_stored, is_copy_abandoned, copy) == 0;
+        const int send_err = cake__shard_send(shard, &envelope, NULL, on_catalog_stored, is_copy_abandoned, copy);
+        copy->pending += send_err == 0;
+        note_result(copy, send_err, NULL);
     }
     on_catalog_stored(err, verdict, copy);
 }
@@ -57,15 +77,19 @@ static int fetch_catalog(catalog_copy_t *copy, uint64_t base)
     const cake__envelope_t envelope = {CAKE__VERB_GET_CATALOG, .base_version = base};
     copy->base = base;
     copy->pending = 1;
-    return cake__shard_call(&copy->consistent->home, &envelope, on_catalog, copy);
+    const int err = cake__shard_call(&copy->consistent->home, &envelope, on_catalog, copy);
+    if (copy->has_failed != NULL)
+        *copy->has_failed = err != 0;
+    return err;
 }
 
-int cake__catalog_spread(cake__consistent_t *consistent, uint16_t number, cake_event_fn fn, void *arg)
+int cake__catalog_spread(cake__consistent_t *consistent, uint16_t number, bool *has_failed, cake_event_fn fn, void *arg)
 {
     catalog_copy_t *copy = cake__malloc(consistent->alloc, sizeof *copy);
     if (copy == NULL)
         return CAKE_ENOMEM;
     *copy = (catalog_copy_t){consistent, number, .fn = fn, .arg = arg};
+    copy->has_failed = has_failed;
     memset(consistent->sharding.seen_scripts, 0, sizeof consistent->sharding.seen_scripts);
     const int err = fetch_catalog(copy, number == CAKE__HOME ? consistent->sharding.catalog_version : 0);
     if (err != 0)

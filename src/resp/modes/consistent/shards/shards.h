@@ -326,8 +326,10 @@ int cake__shard_send(cake__shard_t *shard, const cake__envelope_t *envelope, con
 
 /* catalog_sync.c */
 /* Copies the catalog to one shard, or for CAKE__HOME to all shards that have a leader. If the function returns 0, it
- * calls fn later, whether or not the copies have succeeded. */
-int cake__catalog_spread(cake__consistent_t *consistent, uint16_t number, cake_event_fn fn, void *arg);
+ * calls fn later, whether or not the copies have succeeded. If has_failed is not NULL, the copy also waits for the
+ * other owners of buckets, and that flag says whether a shard has missed the copy. */
+int cake__catalog_spread(cake__consistent_t *consistent, uint16_t number, bool *has_failed, cake_event_fn fn,
+                         void *arg);
 /* Lets all shards cache the script of an EVAL, so that a later EVALSHA finds it on any key. */
 void cake__script_spread(cake__consistent_t *consistent, cake_slice_t text);
 
