@@ -190,6 +190,43 @@ static void a_swap_with_outdated_epochs_starts_again(void **state)
     test_close(&fixture.site.test);
 }
 
+static uint64_t set_fence(fixture_t *fixture)
+{
+    uint64_t current = UINT64_MAX;
+    assert_int_equal(cake_redis_swap_fence(fixture->site.redis[1], 1, 0, 5, &current), 0);
+    return current;
+}
+
+/* The host of the script learns of the fence only with the next catalog. */
+static void a_script_on_a_shard_respects_a_new_fence(void **state)
+{
+    static const char *const scripts[] = {"R('GET',near) return R('SWAPDB',0,1)",
+                                          "R('GET',near) return R('SWAPDB',1,0)", "return R('COPY',near,'new','DB',1)"};
+    for (size_t i = 0; i < CAKE_COUNT_OF(scripts); i++) {
+        fixture_t fixture;
+        open_fixture(&fixture);
+        assert_int_equal(set_fence(&fixture), 5);
+        assert_script(&fixture, scripts[i], "-ERR a database is changing its mode, or;");
+        test_close(&fixture.site.test);
+    }
+}
+
+/* The shards would own the database afterward, and accept writes during its conversion. */
+static void a_prepared_swap_prevents_a_fence(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    move_nodes_apart(&fixture.site);
+    const cake__shard_t *home = &consistent_of(&fixture.site, 1)->home;
+    const int leader = cake__executor_leader(&home->executor);
+    test_pipeline_t *pipeline = start_script(&fixture, "R('GET',near) return R('SWAPDB',0,1)");
+    while (!cake__shard_state_is_swapping(&consistent_of(&fixture.site, leader)->home.runner->shard_state))
+        wait_ms(&fixture.site.test, 1);
+    assert_int_equal(set_fence(&fixture), 0);
+    assert_replies(&fixture.site, pipeline, "+OK;");
+    test_close(&fixture.site.test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -200,6 +237,8 @@ int main(void)
         cmocka_unit_test(a_prepared_shard_neither_deletes_nor_lacks_buckets),
         cmocka_unit_test(a_swap_ends_a_move),
         cmocka_unit_test(a_swap_with_outdated_epochs_starts_again),
+        cmocka_unit_test(a_script_on_a_shard_respects_a_new_fence),
+        cmocka_unit_test(a_prepared_swap_prevents_a_fence),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

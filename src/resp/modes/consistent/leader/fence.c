@@ -76,8 +76,11 @@ void cake__fence_swap(cake__runner_t *runner, const cake__item_t *item)
     const uint64_t expected = cake__get_varint(&reader);
     const uint64_t desired = cake__get_varint(&reader);
     /* A sharded database cannot be closed to writes here, because its shards accept writes in their own logs. The
-     * shards already have a load fence, and receive the next one with the catalog. */
-    const bool is_sharded = (runner->shard_state.sharded_dbs >> item->db & 1) != 0;
+     * shards already have a load fence, and receive the next one with the catalog. A prepared swap may be about to
+     * give the database to the shards. */
+    const cake__shard_state_t *shard_state = &runner->shard_state;
+    const uint32_t swapped_dbs = cake__shard_state_is_swapping(shard_state) ? shard_state->shard_lock->swapped_dbs : 0;
+    const bool is_sharded = ((shard_state->sharded_dbs | swapped_dbs) >> item->db & 1) != 0;
     const bool is_allowed =
         desired == 0 || (cake__is_load_fence(expected) ? cake__is_same_load(expected, desired) : !is_sharded);
     if (reader.err == 0 && !runner->is_split && is_allowed && runner->fences[item->db] == expected &&

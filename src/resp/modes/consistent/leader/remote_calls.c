@@ -137,6 +137,16 @@ static void run_on_database(cake__runner_t *runner, const cake__remote_call_t *c
     cake__buf_free(&reply);
 }
 
+/* A command checks the fences itself. The host has checked those of the other calls, but a shard receives a new fence
+ * only with the next catalog. */
+static bool is_fenced(const cake__runner_t *runner, const cake__remote_call_t *call)
+{
+    const uint64_t presented = runner->session.conversion & ~CAKE__CONVERSION_BIT;
+    if (call->kind == CAKE__REMOTE_SWAP)
+        return (runner->fences[call->db] | runner->fences[cake__swapped_db(call)]) != 0;
+    return call->kind == CAKE__REMOTE_WRITE && runner->fences[call->db] != presented;
+}
+
 /* Returns whether the host counts the call as a write, and thus never accepts its result from a probe. */
 static bool run_call(cake__runner_t *runner, const cake__remote_call_t *call, cake__buf_t *result)
 {
@@ -150,6 +160,8 @@ static bool run_call(cake__runner_t *runner, const cake__remote_call_t *call, ca
     if (!runner->context.dbs[call->db].exists ||
         (call->kind == CAKE__REMOTE_SWAP && !runner->context.dbs[cake__swapped_db(call)].exists))
         cake__txn_refuse(txn, "a database is not consistent on the leader of a shard; nothing was written");
+    else if (is_fenced(runner, call))
+        cake__txn_refuse(txn, "a database is changing its mode, or is being restored; nothing was written");
     else if (call->kind == CAKE__REMOTE_COMMAND || call->kind == CAKE__REMOTE_STEP)
         return run_command(runner, call, result);
     else if (call->kind == CAKE__REMOTE_DATABASE)
