@@ -227,6 +227,25 @@ static void a_prepared_swap_prevents_a_fence(void **state)
     test_close(&fixture.site.test);
 }
 
+static void keep_returning_dbs(const cake_redis_layout_t *layout, void *dbs)
+{
+    *(uint32_t *)dbs = layout->owners[1] != NULL ? layout->returning_dbs : 0;
+}
+
+/* A change of the mode waits for the keys of a database only if the layout has that database. */
+static void the_layout_shows_a_swap_before_the_plan_does(void **state)
+{
+    fixture_t fixture;
+    uint32_t dbs = 0;
+    open_fixture(&fixture);
+    assert_replies(&fixture.site, start_swap(&fixture), "+OK;");
+    assert_values(&fixture, "*2*2$1c$1d*2$1a$1b;");
+    assert_int_equal(consistent_of(&fixture.site, 1)->sharding.plan.sharded_dbs, 1);
+    assert_int_equal(cake_redis_get_layout(fixture.site.redis[1], keep_returning_dbs, &dbs), 0);
+    assert_int_equal(dbs, 2);
+    test_close(&fixture.site.test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -239,6 +258,7 @@ int main(void)
         cmocka_unit_test(a_swap_with_outdated_epochs_starts_again),
         cmocka_unit_test(a_script_on_a_shard_respects_a_new_fence),
         cmocka_unit_test(a_prepared_swap_prevents_a_fence),
+        cmocka_unit_test(the_layout_shows_a_swap_before_the_plan_does),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

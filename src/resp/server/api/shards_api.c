@@ -22,9 +22,14 @@ static const char *describe_obstacle(uint64_t obstacle)
 }
 
 /* The reports come through the home group. The leader is known from heartbeats, also while the home group is down. */
+/* After a SWAPDB, the shards have the keys of a database before the plan says so. */
+static uint32_t find_sharded_dbs(const cake__consistent_t *consistent)
+{
+    return consistent->sharding.plan.sharded_dbs | atomic_load(&consistent->sharding.dbs);
+}
+
 static cake_redis_shard_t describe_shard(const cake__consistent_t *consistent, const cake__planned_shard_t *planned)
 {
-    const cake__shard_plan_t *plan = &consistent->sharding.plan;
     const cake__shard_t *local = cake__shards_find(consistent, planned->number);
     const bool has_leader = local != NULL && cake__shard_is_ready(local);
     const cake__shard_report_t *report = &planned->report;
@@ -42,7 +47,7 @@ static cake_redis_shard_t describe_shard(const cake__consistent_t *consistent, c
                                 .move_target = (unsigned)report->move_target,
                                 .obstacle = describe_obstacle(report->obstacle)};
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
-        shard.keys += (plan->sharded_dbs >> db & 1) != 0 ? report->keys[db] : 0;
+        shard.keys += (find_sharded_dbs(consistent) >> db & 1) != 0 ? report->keys[db] : 0;
     return shard;
 }
 
@@ -66,13 +71,14 @@ static int report_layout(void *arg)
     const cake__shard_plan_t *plan = &request->server->consistent.sharding.plan;
     const cake__bucket_maps_t *maps = &request->server->consistent.sharding.maps;
     const cake_groups_t *groups = request->server->consistent.dbs == 0 ? NULL : request->server->consistent.groups;
+    const uint32_t sharded_dbs = plan->count == 0 ? 0 : find_sharded_dbs(&request->server->consistent);
     cake_redis_shard_t *shards = cake__calloc(alloc, plan->count + 1, sizeof *shards);
     const cake_redis_shard_t **pointers =
         (const cake_redis_shard_t **)cake__calloc(alloc, plan->count + 1, sizeof(void *));
     const int err = shards == NULL || pointers == NULL ? CAKE_ENOMEM : 0;
     cake_redis_layout_t layout = {.shards = pointers,
-                                  .shard_count = plan->sharded_dbs != 0 || plan->count > 1 ? plan->count : 0,
-                                  .returning_dbs = plan->sharded_dbs & ~plan->wanted_dbs,
+                                  .shard_count = sharded_dbs != 0 || plan->count > 1 ? plan->count : 0,
+                                  .returning_dbs = sharded_dbs & ~plan->wanted_dbs,
                                   .misplaced_buckets = request->server->consistent.sharding.misplaced_buckets,
                                   .is_paused = plan->is_paused || (groups != NULL && cake__groups_are_paused(groups))};
     for (size_t i = 0; err == 0 && i < plan->count; i++) {
@@ -81,7 +87,7 @@ static int report_layout(void *arg)
         layout.unserved_buckets += shards[i].leader == 0 ? 0 : (uint32_t)plan->shards[i].report.lost_buckets;
     }
     for (unsigned db = 0; err == 0 && db < CAKE_REDIS_DBS_MAX; db++) {
-        if ((plan->sharded_dbs >> db & 1) == 0)
+        if ((sharded_dbs >> db & 1) == 0)
             continue;
         layout.owners[db] = maps->dbs[db] == NULL ? all_at_home : maps->dbs[db]->owners;
         count_buckets(plan, layout.owners[db], shards, &layout);
