@@ -83,13 +83,13 @@ static bool survey(void *arg, uint64_t since_ns)
     return (is_complete && owners->listing_count == 0) || has_passed(consistent, roll->ended_ns, SURVEY_MS);
 }
 
+/* A rescued home group can lack buckets even if it is the only owner of their database, as after a missed swap. */
 static bool is_lost(const cake__shard_t *shard, unsigned db, unsigned bucket)
 {
     const cake__sharding_t *sharding = &shard->consistent->sharding;
-    if ((sharding->scattered_dbs >> db & 1) == 0)
-        return false;
     if (!has_intact_replica(shard))
-        return cake__bucket_owner(&sharding->maps, db, bucket) == shard->number;
+        return (sharding->scattered_dbs >> db & 1) != 0 &&
+               cake__bucket_owner(&sharding->maps, db, bucket) == shard->number;
     return has_responded(shard) && shard->holdings.lost_buckets > 0 && cake__shard_lacks(shard, db, bucket);
 }
 

@@ -486,6 +486,23 @@ static void the_listing_names_the_transactions_that_wait_for_a_lost_shard(void *
     test_close(&disaster.site.test);
 }
 
+/* The shards have given all buckets to the home group in a swap, which its rescued replica has missed. */
+static void a_recovery_opens_a_database_that_only_the_home_group_should_have(void **state)
+{
+    disaster_t disaster;
+    open_disaster(&disaster);
+    order_t orders[NODES];
+    for (uint16_t number = 1; number <= NODES; number++)
+        orders[number - 1] = hand_out(&disaster, number, CAKE__HOME, number, 1);
+    for (size_t i = 0; i < NODES; i++)
+        give_order(&disaster, orders[i]);
+    wait_ms(&disaster.site.test, 10000);
+    assert_int_not_equal(count_findings(&disaster, "database_shard_lost"), 0);
+    recover(&disaster, true, 0, "Shard 0 has lost these keys: database 0, slots 0-16383");
+    assert_keys(&disaster, 0);
+    test_close(&disaster.site.test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -507,6 +524,7 @@ int main(void)
         cmocka_unit_test(a_new_home_group_leaves_buckets_to_a_source_that_has_kept_them),
         cmocka_unit_test(a_shard_that_waits_for_a_silent_node_is_a_finding),
         cmocka_unit_test(the_listing_names_the_transactions_that_wait_for_a_lost_shard),
+        cmocka_unit_test(a_recovery_opens_a_database_that_only_the_home_group_should_have),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);
