@@ -335,8 +335,86 @@ static bool gather_group(const scales_t *scales, cake__planned_move_t *move)
     return false;
 }
 
+/* ---- Exchanging -------------------------------------------------------------------------------------------------- */
+
+/* Returns whether the home group and the shards need each other's memory. That happens when SWAPDB has exchanged a
+ * sharded and an unsharded database. The maps show that before the plan does. */
+static bool is_exchanging(const cake__balance_t *balance)
+{
+    bool is_leaving = false, is_returning = false;
+    for (unsigned db = 0; balance->max_bytes != 0 && db < CAKE_REDIS_DBS_MAX; db++) {
+        const cake__bucket_set_t at_home = cake__buckets_of(balance->maps, db, CAKE__HOME);
+        if ((balance->plan->wanted_dbs >> db & 1) != 0)
+            is_leaving |= cake__bucket_set_count(&at_home) > 0;
+        else
+            is_returning |= cake__bucket_set_count(&at_home) < CAKE__BUCKETS;
+    }
+    return is_leaving && is_returning;
+}
+
+/* Keeps the parcels that fill half of the free memory of the target, and returns whether any are left. The weights
+ * still describe the keys from before the swap, so the estimate divides the source's bytes among its buckets. */
+static bool shrink_to_fit(const scales_t *scales, cake__planned_move_t *move)
+{
+    const cake__shard_plan_t *plan = scales->balance->plan;
+    const cake__planned_shard_t *source = &plan->shards[move->source], *target = &plan->shards[move->target];
+    const cake__bucket_set_t owned = cake__buckets_of(scales->balance->maps, scales->db, source->number);
+    const uint64_t bucket_bytes = 1 + source->report.bytes / cake__max_u64(cake__bucket_set_count(&owned), 1);
+    const uint64_t max_bytes =
+        scales->balance->max_bytes * (target->number == CAKE__HOME ? cake__max_u64(plan->memory_share, 1) : 1);
+    const uint64_t fitting = (max_bytes - cake__min_u64(target->report.bytes, max_bytes)) / 2 / bucket_bytes;
+    cake__planned_move_t kept = {move->source, move->target, move->db};
+    uint64_t count = 0;
+    PARCELS_FOR_EACH(parcel, scales)
+    {
+        if (!has_parcel(scales, move, parcel) || count + parcel->count > fitting)
+            continue;
+        add_parcel(scales, parcel, &kept);
+        count += parcel->count;
+    }
+    kept.bytes = count * bucket_bytes;
+    *move = kept;
+    return count > 0;
+}
+
+/* Chooses the largest move that fits its target. Each move makes room for one in the other direction. */
+static bool choose_exchange(const cake__balance_t *balance, bool are_all_free, cake__planned_move_t *out)
+{
+    bool has_move = false;
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
+        if ((balance->plan->sharded_dbs >> db & 1) == 0)
+            continue;
+        scales_t scales = {balance, db, .are_all_free = are_all_free};
+        cake__planned_move_t move;
+        weigh_shards(&scales);
+        if (choose_move(&scales, &move) && shrink_to_fit(&scales, &move) && (!has_move || move.bytes > out->bytes)) {
+            *out = move;
+            has_move = true;
+        }
+    }
+    return has_move;
+}
+
+static bool is_any_sweeping(const cake__shard_plan_t *plan)
+{
+    for (size_t i = 0; i < plan->count; i++) {
+        if (plan->shards[i].report.is_sweeping)
+            return true;
+    }
+    return false;
+}
+
+/* An exchange waits for busy shards and for sweeps. If no move fits even then, the target evicts keys or refuses. */
 bool cake__balance_choose(const cake__balance_t *balance, cake__planned_move_t *out)
 {
+    if (is_exchanging(balance)) {
+        if (is_any_sweeping(balance->plan))
+            return false;
+        if (choose_exchange(balance, false, out))
+            return true;
+        if (choose_exchange(balance, true, out))
+            return false;
+    }
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
         if ((balance->plan->sharded_dbs >> db & 1) == 0)
             continue;

@@ -8,7 +8,10 @@
  * *load* of a shard is the sum of its weights, and its *share* is the load that it should have.
  *
  * The moves do not undo each other. No move divides a group, the loads are evened out with cold buckets first, and hot
- * buckets move only if a gain remains after the loads are even again. */
+ * buckets move only if a gain remains after the loads are even again.
+ *
+ * After a SWAPDB, one database may have to leave the home group while another returns to it. Both sides can be nearly
+ * full, so the moves then shrink to the free memory of their targets, and alternate between the two directions. */
 #ifndef CAKE_RESP_MODES_CONSISTENT_CONTROL_BALANCE_H
 #define CAKE_RESP_MODES_CONSISTENT_CONTROL_BALANCE_H
 

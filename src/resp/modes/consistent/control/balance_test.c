@@ -474,6 +474,44 @@ static void malformed_reports_are_ignored(void **state)
     cake__traffic_free(&traffic);
 }
 
+/* Database 0 is in the home group, database 1 is in three shards, and each of them fills 90% of the memory. */
+static void swapped_databases_change_places_within_the_memory_limit(void **state)
+{
+    layout_t layout = {0};
+    cake__bucket_map_t returning = {{0}};
+    const cake__bucket_maps_t maps = {.dbs = {&layout.map, &returning}};
+    cake__bucket_weights_t *weights[CAKE_REDIS_DBS_MAX] = {NULL};
+    cake__balance_t balance = {&layout.plan, &maps, weights, .max_bytes = (UINT64_C(380) << 20)};
+    cake__planned_move_t move;
+    add_shards(&layout, 3);
+    layout.plan.memory_share = 3;
+    for (unsigned bucket = 0; bucket < CAKE__BUCKETS; bucket++) {
+        returning.owners[bucket] = (uint16_t)(1 + bucket % 3);
+        layout.plan.shards[0].report.bytes += 1u << 20;
+        layout.plan.shards[returning.owners[bucket]].report.bytes += 1u << 20;
+    }
+    for (size_t i = 0; i < layout.plan.count; i++)
+        balance.may_send[i] = balance.may_receive[i] = true;
+    for (unsigned moves = 0; cake__balance_count_misplaced(&balance) > 0; moves++) {
+        assert_true(moves < CAKE__BUCKETS);
+        layout.plan.sharded_dbs = moves == 0 ? 1 : 3;
+        balance.may_send[0] = moves % 64 < 32; /* The home group can only receive for a while. */
+        if (!cake__balance_choose(&balance, &move))
+            continue;
+        const uint64_t bytes = (uint64_t)cake__bucket_set_count(&move.buckets) << 20;
+        layout.plan.shards[move.source].report.bytes -= bytes;
+        layout.plan.shards[move.target].report.bytes += bytes;
+        assert_in_range(layout.plan.shards[move.target].report.bytes, 1,
+                        balance.max_bytes * (move.target == 0 ? 3 : 1));
+        for (unsigned bucket = 0; bucket < CAKE__BUCKETS; bucket++) {
+            if (cake__bucket_set_has(&move.buckets, bucket))
+                maps.dbs[move.db]->owners[bucket] = (uint16_t)move.target;
+        }
+    }
+    assert_int_equal(load_of(&layout, CAKE__HOME), 0);
+    cake__plan_free(&layout.plan);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -498,6 +536,7 @@ int main(void)
         cmocka_unit_test(the_reports_stay_small_and_the_rates_right),
         cmocka_unit_test(a_chain_of_bonds_forms_groups_of_a_limited_size),
         cmocka_unit_test(malformed_reports_are_ignored),
+        cmocka_unit_test(swapped_databases_change_places_within_the_memory_limit),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -438,7 +438,7 @@ static void spread_commands(cake__consistent_t *consistent, const cake__balance_
 /* A shard takes part in one move at a time, so the buckets of the others are known. */
 static void order_moves(cake__consistent_t *consistent)
 {
-    const cake__shard_plan_t *plan = &consistent->sharding.plan;
+    cake__shard_plan_t *plan = &consistent->sharding.plan;
     cake__balance_t balance = describe_balance(consistent, plan);
     bool *senders = balance.may_send, *receivers = balance.may_receive, is_moving = false;
     cake__planned_move_t move;
@@ -447,7 +447,11 @@ static void order_moves(cake__consistent_t *consistent)
         const bool is_free = has_reported(shard) && shard->report.moving_buckets == 0 &&
                              shard->report.lost_buckets == 0 && !shard->report.is_unsettled;
         if (is_free && cake__count_disputed(shard, &shard->holdings.claims) > 0)
-            return; /* A move would raise the epoch of one owner, and the other owner would then delete its keys. */
+            return;    /* A move would raise the epoch of one owner, and the other owner would then delete its keys. */
+        if (is_free) { /* The reports in the plan can be older than several moves. */
+            plan->shards[i].report.bytes = shard->report.bytes;
+            plan->shards[i].report.is_sweeping = shard->report.is_sweeping;
+        }
         senders[i] = is_free && !shard->is_surveying;
         receivers[i] = is_free && may_receive(shard, &plan->shards[i]);
     }
@@ -462,6 +466,8 @@ static void order_moves(cake__consistent_t *consistent)
     for (; cake__balance_choose(&balance, &move); is_moving = true) {
         senders[move.source] = receivers[move.source] = senders[move.target] = receivers[move.target] = false;
         cake__shard_survey(cake__shards_find(consistent, plan->shards[move.source].number), &move);
+        /* A short move can end before the next survey of its target. */
+        cake__shards_find(consistent, plan->shards[move.target].number)->report.bytes += move.bytes;
     }
     if (!is_moving)
         spread_commands(consistent, &balance);
