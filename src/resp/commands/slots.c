@@ -34,7 +34,7 @@ const char *cake__sharding_rejection(const cake__command_t *command, const cake_
     if ((has_one_key && spread < SPREAD_FLUSH) || cake__command_slot(command, argv, argc) != CAKE__MANY_SLOTS)
         return NULL;
     if (spread == SPREAD_SWAP)
-        return "ERR SWAPDB is not supported for a sharded database";
+        return "ERR SWAPDB is not supported for a sharded database" CAKE__CROSS_SLOT_CAUSE;
     if (spread != SPREAD_NONE &&
         (nesting == CAKE__AT_TOP_LEVEL || (nesting == CAKE__IN_TRANSACTION && spread < SPREAD_IF_ABSENT)))
         return NULL;
