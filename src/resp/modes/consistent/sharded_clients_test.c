@@ -1,4 +1,4 @@
-/* These tests check that blocked and caching clients of a sharded database see the order of an unsharded one.
+/* These tests check that blocked clients, caches and functions of a sharded database have the order of an unsharded one.
  * ctest: no-tsan: the simulated cluster has no threads */
 #include "resp/server/scene_test.h"
 #include "resp/modes/consistent/routes_test.h"
@@ -114,9 +114,36 @@ static void a_write_that_waits_does_not_keep_the_cache_outdated(void **state)
     test_close(&site.test);
 }
 
+/* The client of the unsharded database would not need a route for any other command. */
+static void a_function_reaches_all_shards_before_its_reply(void **state)
+{
+    site_t site = {.is_sharded = true, .has_second_db = true};
+    client_t client;
+    open_site(&site);
+    wait_ms(&site.test, 15000);
+    client_open(&client, &site.test.voting.cluster, 1);
+    send_line(&client, "SELECT 1");
+    assert_heard(&client, "+OK\r\n");
+    send_line(&client, "FUNCTION LOAD \"#!lua name=l\\nredis.register_function('f', function() return 7 end)\"");
+    assert_heard(&client, "$1\r\nl\r\n");
+    const uint64_t digest = cake__functions_digest(dataset_on(&site, 1));
+    for (int id = 1; id <= NODES; id++)
+        assert_int_equal(cake__functions_digest(shard_led_by(&site, id, id)->runner->shard_state.dataset), digest);
+
+    const cake__bucket_set_t none = {{0}};
+    cake__envelope_t open = {CAKE__VERB_OPEN, .id = 1, .functions = digest + 2, .dbs = 1,
+                             .sets = cake__slice(&none, sizeof none)};
+    assert_int_equal(call_shard(&site, shard_led_by(&site, 2, 1), open, "").refusal, CAKE__REFUSED_CHANGED);
+    open.functions = digest;
+    assert_int_equal(call_shard(&site, shard_led_by(&site, 2, 1), open, "").refusal, CAKE__ACCEPTED);
+    client_close(&client);
+    test_close(&site.test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_function_reaches_all_shards_before_its_reply),
         cmocka_unit_test(clients_with_different_keys_pop_in_the_order_in_which_they_blocked),
         cmocka_unit_test(the_reply_to_a_write_precedes_its_invalidations),
         cmocka_unit_test(a_write_that_waits_does_not_keep_the_cache_outdated),

@@ -3,6 +3,7 @@
 #include "resp/modes/consistent/control/control.h"
 #include "resp/modes/consistent/routes_test.h"
 #include "resp/modes/consistent/routing/route_parts.h"
+#include "store/replicas/peers.h"
 #include "types/dataset/snapshot.h"
 
 typedef struct {
@@ -184,9 +185,84 @@ static void a_swap_with_outdated_epochs_starts_again(void **state)
         assert_replies(&fixture.site, start_swap(&fixture), "+OK;");
     wait_ms(&fixture.site.test, 3000);
     for (unsigned bucket = 0; bucket < CAKE__BUCKETS; bucket++)
-        consistent_of(&fixture.site, 1)->sharding.maps.dbs[0]->epochs[bucket] -= 2;
+        consistent_of(&fixture.site, 1)->sharding.maps.dbs[0]->epochs[bucket] -= 2 * CAKE__LINEAGES;
     assert_replies(&fixture.site, start_swap(&fixture), "+OK;");
     assert_values(&fixture, "*2*2$1c$1d*2$1a$1b;");
+    test_close(&fixture.site.test);
+}
+
+/* Returns when this shard has prepared the script's swap, and then aborted it, as if the decider had forgotten it. */
+static void miss_swap(fixture_t *fixture, cake__shard_t *shard, const char *script)
+{
+    move_nodes_apart(&fixture->site);
+    test_pipeline_t *pipeline = start_script(fixture, script);
+    while (!cake__shard_state_is_swapping(&shard->runner->shard_state))
+        wait_ms(&fixture->site.test, 1);
+    (void)call_shard(&fixture->site, shard, (cake__envelope_t){CAKE__VERB_ABORT, .id = pipeline->route->id}, "");
+    assert_replies(&fixture->site, pipeline, "+OK;");
+    wait_ms(&fixture->site.test, 8000);
+}
+
+static void a_shard_repeats_a_swap_that_it_has_missed(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    miss_swap(&fixture, shard_led_by(&fixture.site, 3, 3), "R('GET',near) return R('SWAPDB',0,1)");
+    assert_values(&fixture, "*2*2$1c$1d*2$1a$1b;");
+    test_close(&fixture.site.test);
+}
+
+static void the_home_group_repeats_a_swap_that_it_has_missed(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    const int leader = cake__executor_leader(&consistent_of(&fixture.site, 1)->home.executor);
+    miss_swap(&fixture, &consistent_of(&fixture.site, leader)->home, "R('GET',near) return R('SWAPDB',0,1)");
+    assert_values(&fixture, "*2*2$1c$1d*2$1a$1b;");
+    test_close(&fixture.site.test);
+}
+
+static void swap_maps(cake__bucket_maps_t *maps, unsigned first, unsigned second)
+{
+    cake__swaps_t swaps = {0};
+    cake__buf_t owners = {.alloc = maps->alloc};
+    cake__swaps_add(&swaps, first, second);
+    cake__swaps_encode_owners(&swaps, maps, &owners);
+    assert_int_equal(cake__bucket_maps_merge(maps, cake__buf_slice(&owners)), 0);
+    cake__buf_free(&owners);
+}
+
+static void the_lineages_reveal_any_series_of_swaps(void **state)
+{
+    cake__bucket_maps_t own = {.alloc = &cake__libc_alloc}, newest = own;
+    cake__swaps_t missed = {0};
+    swap_maps(&own, 1, 2);
+    swap_maps(&newest, 1, 2);
+    for (uint64_t i = 0; i < 200; i++) {
+        const unsigned first = cake__mix64(i) % 5, second = (first + 1 + cake__mix64(~i) % 4) % 5;
+        swap_maps(&newest, first, second);
+        cake__swaps_add(&missed, first, second);
+        newest.dbs[first]->epochs[i] = cake__epoch_after(newest.dbs[first]->epochs[i]);
+        const cake__swaps_t found = cake__swaps_find_missed(&own, CAKE__HOME, &newest);
+        for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
+            assert_int_equal(cake__swaps_origin(&found, db), cake__swaps_origin(&missed, db));
+        assert_int_equal(cake__swaps_find_missed(&newest, CAKE__HOME, &own).dbs, 0);
+    }
+    newest.dbs[0]->epochs[1]++;
+    assert_int_equal(cake__swaps_find_missed(&own, CAKE__HOME, &newest).dbs, 0);
+    cake__bucket_maps_free(&own);
+    cake__bucket_maps_free(&newest);
+}
+
+static void a_node_of_unknown_version_prevents_a_swap(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    cluster_cut_off(&fixture.site.test.voting.cluster, 3, true);
+    wait_ms(&fixture.site.test, 10000);
+    cake__peer_find(consistent_of(&fixture.site, 1)->store, 3)->version = (cake__version_t){0};
+    assert_replies(&fixture.site, start_swap(&fixture), "-ERR SWAPDB cannot run, because node 3 (;");
+    assert_values(&fixture, "*2*2$1a$1b*2$1c$1d;");
     test_close(&fixture.site.test);
 }
 
@@ -256,6 +332,10 @@ int main(void)
         cmocka_unit_test(a_prepared_shard_neither_deletes_nor_lacks_buckets),
         cmocka_unit_test(a_swap_ends_a_move),
         cmocka_unit_test(a_swap_with_outdated_epochs_starts_again),
+        cmocka_unit_test(a_shard_repeats_a_swap_that_it_has_missed),
+        cmocka_unit_test(the_home_group_repeats_a_swap_that_it_has_missed),
+        cmocka_unit_test(the_lineages_reveal_any_series_of_swaps),
+        cmocka_unit_test(a_node_of_unknown_version_prevents_a_swap),
         cmocka_unit_test(a_script_on_a_shard_respects_a_new_fence),
         cmocka_unit_test(a_prepared_swap_prevents_a_fence),
         cmocka_unit_test(the_layout_shows_a_swap_before_the_plan_does),

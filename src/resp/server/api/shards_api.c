@@ -21,13 +21,13 @@ static const char *describe_obstacle(uint64_t obstacle)
     return obstacle == CAKE__MOVE_TARGET_UNREACHABLE ? "the target has no majority" : NULL;
 }
 
-/* The reports come through the home group. The leader is known from heartbeats, also while the home group is down. */
 /* After a SWAPDB, the shards have the keys of a database before the plan says so. */
 static uint32_t find_sharded_dbs(const cake__consistent_t *consistent)
 {
     return consistent->sharding.plan.sharded_dbs | atomic_load(&consistent->sharding.dbs);
 }
 
+/* The reports come through the home group. The leader is known from heartbeats, also while the home group is down. */
 static cake_redis_shard_t describe_shard(const cake__consistent_t *consistent, const cake__planned_shard_t *planned)
 {
     const cake__shard_t *local = cake__shards_find(consistent, planned->number);

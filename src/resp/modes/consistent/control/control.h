@@ -27,6 +27,8 @@ void cake__planner_tick(cake__consistent_t *consistent);
 bool cake__planner_adopt_owners(const cake__consistent_t *consistent, cake__shard_plan_t *plan);
 /* Appends the entries of this node's maps that a shard has lacked in its latest survey, and may learn. */
 void cake__shard_encode_news(const cake__shard_t *shard, cake__buf_t *out);
+/* Returns whether a shard with these maps has missed a swap, which the function then asks it to repeat. */
+bool cake__shard_repeats_swaps(cake__shard_t *shard, const cake__bucket_maps_t *claims);
 /* Sends a shard those entries. flags are those of the envelope. */
 void cake__shard_reconcile(cake__shard_t *shard, unsigned flags);
 /* Asks a shard for its report and its maps. A move, which may be NULL, is an order for that shard. */

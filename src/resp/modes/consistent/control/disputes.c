@@ -309,7 +309,7 @@ static void take_buckets(cake__shard_t *shard, unsigned db, const cake__bucket_s
             continue;
         if (shard->number < CAKE__STRAY) /* The numbers of the plan mean nothing to a stray. */
             change.owners[bucket] = cake__bucket_owner(&shard->consistent->sharding.maps, db, bucket);
-        change.epochs[bucket] = cake__bucket_epoch(&shard->holdings.claims, db, bucket) + 1;
+        change.epochs[bucket] = cake__epoch_after(cake__bucket_epoch(&shard->holdings.claims, db, bucket));
         CAKE_ASSERT(change.owners[bucket] != cake__shard_own_number(shard));
     }
     cake__bucket_map_encode(&change, db, &encoded);

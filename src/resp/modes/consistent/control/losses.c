@@ -246,11 +246,11 @@ bool cake__shard_revive_buckets(cake__shard_t *source, cake__bucket_test_fn is_g
         for (unsigned bucket = 0; map != NULL && bucket < CAKE__BUCKETS; bucket++) {
             const cake__shard_t *owner = cake__shards_find(consistent, map->owners[bucket]);
             if (owner == NULL || !cake__shard_claims(source, db, bucket) || !is_gone(owner, db, bucket) ||
-                map->epochs[bucket] == UINT32_MAX)
+                cake__epoch_after(map->epochs[bucket]) < map->epochs[bucket])
                 continue;
             CAKE_ASSERT(owner != source);
             map->owners[bucket] = source->number;
-            map->epochs[bucket]++;
+            map->epochs[bucket] = cake__epoch_after(map->epochs[bucket]);
             has_revived = true;
         }
     }

@@ -106,6 +106,8 @@ static void send_step(cake__shard_t *shard, step_t step, const cake__shard_verdi
         envelope.least_bytes = mover->bytes;
     else
         envelope.offset = verb == CAKE__VERB_STAGE ? step.start : mover->staged;
+    if (verb == CAKE__VERB_OPEN)
+        envelope.functions = mover->functions;
     if (verb == CAKE__VERB_OPEN || (verb == CAKE__VERB_PULL && mover->verb == CAKE__VERB_OPEN)) {
         envelope.dbs = 1u << mover->db;
         envelope.sets = cake__slice(&mover->buckets, sizeof mover->buckets);
@@ -306,6 +308,7 @@ void cake__mover_tick(cake__shard_t *shard)
                              .target = shard_state->last_target,
                              .buckets = shard_state->order.buckets,
                              .bytes = shard_state->order_bytes,
+                             .functions = cake__functions_digest(shard_state->dataset),
                              .window = 1,
                              .fastest_ns = CAKE_NEVER,
                              .give_up_ns = cake__deadline_ns(env_of(shard), STALL_MS),

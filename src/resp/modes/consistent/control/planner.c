@@ -79,9 +79,25 @@ void cake__shard_encode_news(const cake__shard_t *shard, cake__buf_t *out)
     }
 }
 
+bool cake__shard_repeats_swaps(cake__shard_t *shard, const cake__bucket_maps_t *claims)
+{
+    const cake__bucket_maps_t *known = &shard->consistent->sharding.maps;
+    cake__buf_t encoded = {.alloc = shard->consistent->alloc};
+    if (cake__shard_is_outside(shard) || cake__swaps_find_missed(claims, shard->number, known).dbs == 0)
+        return false;
+    cake__bucket_maps_encode(known, &encoded);
+    if (encoded.err == 0)
+        (void)cake__shard_call(shard, &(cake__envelope_t){CAKE__VERB_REPEAT_SWAPS, .data = cake__buf_slice(&encoded)},
+                               NULL, NULL);
+    cake__buf_free(&encoded);
+    return true;
+}
+
 void cake__shard_reconcile(cake__shard_t *shard, unsigned flags)
 {
     cake__buf_t encoded = {.alloc = shard->consistent->alloc};
+    if (cake__shard_repeats_swaps(shard, &shard->holdings.claims))
+        return;
     cake__shard_encode_news(shard, &encoded);
     if (encoded.len > 0 && encoded.err == 0)
         (void)cake__shard_call(shard,

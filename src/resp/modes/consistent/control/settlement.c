@@ -135,6 +135,10 @@ static void encode_for_home(const cake__consistent_t *consistent, const cake__sh
 static void send_settlement(cake__shard_t *shard, const cake__shard_state_t *shard_state)
 {
     cake__buf_t data = {.alloc = shard->consistent->alloc};
+    if (!shard_state->is_new && cake__shard_repeats_swaps(shard, &shard_state->maps)) {
+        shard->holdings.noticed_ns = cake__now_ns(shard->consistent->store->env); /* The claims will change. */
+        return;
+    }
     if (shard->number == CAKE__HOME)
         encode_for_home(shard->consistent, shard_state, &data);
     else

@@ -3,6 +3,9 @@
  * Every move gives its buckets a higher *epoch*. A shard's own map is exact for the buckets that it owns, and names the
  * next owner of those that it has given away. All other maps are caches, which merge by keeping the highest epoch.
  *
+ * SWAPDB raises the epochs of all buckets of its databases. From then on, an epoch has its highest bit set, and its four
+ * lowest bits are the *lineage* of the keys: the number that their database had before any swap.
+ *
  *      maps   for each database: varint number | runs      run   varint length | varint owner | varint epoch */
 #ifndef CAKE_RESP_MODES_CONSISTENT_FORMATS_BUCKET_MAP_H
 #define CAKE_RESP_MODES_CONSISTENT_FORMATS_BUCKET_MAP_H
@@ -12,6 +15,11 @@
 #include "types/encoding/slot.h"
 
 #define CAKE__HOME 0u /* The home group has this shard number. */
+
+#define CAKE__SWAPPED_EPOCHS (UINT32_C(1) << 31) /* The epochs from this one on have a lineage. */
+#define CAKE__LINEAGES       16u
+
+_Static_assert(CAKE_REDIS_DBS_MAX <= CAKE__LINEAGES, "an epoch has room for the number of any database");
 
 /* In a zeroed struct, the home group owns all buckets. */
 typedef struct cake__bucket_map {
@@ -41,6 +49,18 @@ static inline uint16_t cake__bucket_owner(const cake__bucket_maps_t *maps, unsig
 static inline uint32_t cake__bucket_epoch(const cake__bucket_maps_t *maps, unsigned db, unsigned bucket)
 {
     return maps->dbs[db] == NULL ? 0 : maps->dbs[db]->epochs[bucket];
+}
+
+/* Returns the next epoch with the same lineage. The result is lower if the epochs are used up. */
+static inline uint32_t cake__epoch_after(uint32_t epoch)
+{
+    return epoch + (epoch >= CAKE__SWAPPED_EPOCHS ? CAKE__LINEAGES : 1);
+}
+
+static inline unsigned cake__bucket_lineage(const cake__bucket_maps_t *maps, unsigned db, unsigned bucket)
+{
+    const uint32_t epoch = cake__bucket_epoch(maps, db, bucket);
+    return epoch >= CAKE__SWAPPED_EPOCHS ? epoch % CAKE__LINEAGES : db;
 }
 
 cake__bucket_set_t cake__buckets_of(const cake__bucket_maps_t *maps, unsigned db, uint16_t shard);

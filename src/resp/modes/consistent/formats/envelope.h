@@ -33,7 +33,7 @@ typedef enum cake__shard_verb {
     CAKE__VERB_FORGET,
 
     /* These verbs move buckets (move_source.c, move_target.c). They use id, db, dbs and sets. */
-    CAKE__VERB_OPEN,  /* least_bytes: The target starts to stage keys. -> checks_offsets */
+    CAKE__VERB_OPEN,  /* least_bytes, functions: The target starts to stage keys. -> checks_offsets */
     CAKE__VERB_PULL,  /* offset -> data (blocks), offset, is_last_piece */
     CAKE__VERB_STAGE, /* data, offset, version */
     CAKE__VERB_SEAL,  /* offset, peer (the target), fence, patience_ms -> data, epoch */
@@ -61,6 +61,9 @@ typedef enum cake__shard_verb {
      * data of the verdict is an error reply. */
     CAKE__VERB_STORE_PIECE,
     CAKE__VERB_END_TRANSFER, /* id, key_hash */
+
+    /* This verb also needs CAKE__FEATURE_CROSS_SHARD (leader/swapping.c). */
+    CAKE__VERB_REPEAT_SWAPS, /* data (the newest maps) */
     CAKE__VERBS
 } cake__shard_verb_t;
 
@@ -118,7 +121,8 @@ typedef struct cake__envelope {
     };
     union {
         uint64_t version;
-        uint64_t checksum; /* A transferred value has this checksum. */
+        uint64_t checksum;  /* A transferred value has this checksum. */
+        uint64_t functions; /* The functions of the source have this digest. Version 0.4.0 sends 0. */
     };
     union {
         uint64_t operand;     /* Only the encoding uses this name. */
@@ -140,7 +144,7 @@ typedef struct cake__envelope {
     uint64_t begun_ms;       /* The route has begun at this Unix time. */
     uint64_t clock_ms;       /* The item runs as of this Unix time, unless it is 0. */
     uint64_t new_version;    /* The swapped databases get this version, which no shard has reached yet. */
-    cake_slice_t new_owners; /* These bucket maps have the entries that the swap changes. */
+    cake_slice_t new_owners; /* The swapped databases get these bucket maps. */
     cake_slice_t sets;
     cake_slice_t data;
     cake_slice_t item;

@@ -5,7 +5,7 @@
 #ifndef CAKE_RESP_MODES_CONSISTENT_FORMATS_SWAPS_H
 #define CAKE_RESP_MODES_CONSISTENT_FORMATS_SWAPS_H
 
-#include <datacake/redis.h>
+#include "resp/modes/consistent/formats/bucket_map.h"
 
 /* In a zeroed struct, each database is its own origin. */
 typedef struct cake__swaps {
@@ -26,5 +26,11 @@ static inline void cake__swaps_add(cake__swaps_t *swaps, unsigned first, unsigne
     swaps->origins[second] = (uint8_t)origin;
     swaps->dbs |= 1u << first | 1u << second;
 }
+
+/* Appends the maps of the swapped databases as they are after the swaps. */
+void cake__swaps_encode_owners(const cake__swaps_t *swaps, const cake__bucket_maps_t *maps, cake__buf_t *out);
+/* Returns the swaps that the newest maps show, and that the shard with the other maps has missed. */
+cake__swaps_t cake__swaps_find_missed(const cake__bucket_maps_t *own, uint16_t shard,
+                                      const cake__bucket_maps_t *newest);
 
 #endif

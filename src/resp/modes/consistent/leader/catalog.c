@@ -16,22 +16,31 @@
 static const char *const prefixes[] = {"fences",       CAKE__FUNCTION_PREFIX, "import-clock", CAKE__LIBRARY_PREFIX,
                                        CACHED_SCRIPTS, "script/loaded/",      "setting/",     CAKE__SNAPSHOT_RECORD};
 
-uint64_t cake__catalog_digest(const cake__dataset_t *dataset)
+static uint64_t sum_records(const cake__dataset_t *dataset, const char *name_prefix)
 {
     const cake__order_t *names = &dataset->dbs[CAKE__DATASET_META]->by_name;
-    uint64_t digest = 1;
-    for (size_t i = 0; i < CAKE_COUNT_OF(prefixes); i++) {
-        const cake_slice_t prefix = cake__slice_str(prefixes[i]);
-        if (strcmp(prefixes[i], CACHED_SCRIPTS) == 0)
-            continue;
-        cake__order_walk_t walk = cake__order_from(names, cake__name_rank(names, prefix), false);
-        for (const cake__scored_t *entry;
-             (entry = cake__order_next(&walk)) != NULL && cake__slice_has_prefix(entry->name, prefix);) {
-            const cake__object_t *record = cake__dataset_find(dataset, CAKE__DATASET_META, entry->name);
-            digest += cake__checksum_weight(record) * cake__checksum_value(record);
-        }
+    const cake_slice_t prefix = cake__slice_str(name_prefix);
+    cake__order_walk_t walk = cake__order_from(names, cake__name_rank(names, prefix), false);
+    uint64_t sum = 0;
+    for (const cake__scored_t *entry;
+         (entry = cake__order_next(&walk)) != NULL && cake__slice_has_prefix(entry->name, prefix);) {
+        const cake__object_t *record = cake__dataset_find(dataset, CAKE__DATASET_META, entry->name);
+        sum += cake__checksum_weight(record) * cake__checksum_value(record);
     }
+    return sum;
+}
+
+uint64_t cake__catalog_digest(const cake__dataset_t *dataset)
+{
+    uint64_t digest = 1;
+    for (size_t i = 0; i < CAKE_COUNT_OF(prefixes); i++)
+        digest += strcmp(prefixes[i], CACHED_SCRIPTS) == 0 ? 0 : sum_records(dataset, prefixes[i]);
     return digest;
+}
+
+uint64_t cake__functions_digest(const cake__dataset_t *dataset)
+{
+    return sum_records(dataset, CAKE__LIBRARY_PREFIX) | 1;
 }
 
 static void scan_catalog(cake__runner_t *runner, cake__found_fn fn, void *arg)

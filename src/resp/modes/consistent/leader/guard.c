@@ -460,6 +460,9 @@ bool cake__guard_admit_command(cake__resp_call_t *call)
         (void)allow_roaming(runner);
     if (rejection != NULL)
         return cake__reject(call, rejection);
+    /* Only a route passes changed functions on to the shards. */
+    if (!invocation->is_wrapped && runner->shard_state.sharded_dbs != 0 && command->role == ROLE_FUNCTION)
+        return cake__refuse(runner, CAKE__REFUSED_MOVED);
     if (runner->context.event_alias != NULL && !admit_transfer(call))
         return false;
     invocation->may_write = !cake__has_no_effects(command);

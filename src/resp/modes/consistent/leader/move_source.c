@@ -288,7 +288,7 @@ static uint32_t next_epoch(const cake__shard_state_t *shard_state, const cake__m
         if (cake__bucket_set_has(&move->buckets, bucket) && map->epochs[bucket] > highest)
             highest = map->epochs[bucket];
     }
-    return highest + 1;
+    return cake__epoch_after(highest);
 }
 
 bool cake__serve_seal(cake__runner_t *runner)

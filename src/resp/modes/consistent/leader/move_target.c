@@ -60,6 +60,9 @@ bool cake__serve_open(cake__runner_t *runner)
         return cake__decline(runner, CAKE__REFUSED_CHANGED);
     if (shard_state->inflow.id == envelope->id) /* An envelope without effects may run twice. */
         return true;
+    /* The clients of the buckets must not meet older functions. The planner updates whichever shard lags. */
+    if (envelope->functions != 0 && envelope->functions != cake__functions_digest(runner->direct.dataset))
+        return cake__decline(runner, CAKE__REFUSED_CHANGED);
     if (shard_state->inflow.id != 0 || (shard_state->dirty_dbs >> envelope->db & 1) != 0 ||
         shard_state->shard_lock != NULL)
         return cake__decline(runner, CAKE__REFUSED_LOCKED);

@@ -25,6 +25,7 @@ static bool (*const servers[CAKE__VERBS])(cake__runner_t *runner) = {
     [CAKE__VERB_READ_PIECE] = cake__serve_read_piece,
     [CAKE__VERB_STORE_PIECE] = cake__serve_store_piece,
     [CAKE__VERB_END_TRANSFER] = cake__serve_end_transfer,
+    [CAKE__VERB_REPEAT_SWAPS] = cake__serve_repeat_swaps,
 };
 
 /* Leaves only the other shards in the data of the envelope. */

@@ -316,6 +316,7 @@ void cake__swap_store_state(struct cake__runner *runner, uint32_t dbs, uint64_t 
 int cake__swap_end_unit(struct cake__runner *runner, uint32_t dbs);
 /* Ends the unit of the decider, as cake__runner_end_unit does. */
 int cake__swap_decide(struct cake__runner *runner, uint32_t dbs);
+bool cake__serve_repeat_swaps(struct cake__runner *runner);
 
 /* move_source.c */
 bool cake__serve_pull(struct cake__runner *runner);
@@ -360,6 +361,7 @@ void cake__history_jump(struct cake__runner *runner);
 
 /* catalog.c */
 uint64_t cake__catalog_digest(const cake__dataset_t *dataset);
+uint64_t cake__functions_digest(const cake__dataset_t *dataset); /* The digest is never 0. */
 bool cake__serve_get_catalog(struct cake__runner *runner);
 bool cake__serve_put_catalog(struct cake__runner *runner);
 bool cake__serve_cache_script(struct cake__runner *runner);

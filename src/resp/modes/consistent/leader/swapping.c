@@ -2,7 +2,10 @@
  *
  * The unit has a host, and locks all owners of the two databases. Each shard commits its exchange of the tables
  * together with the new owners, which the client's node has computed. To the rest of the system, a bucket with a new
- * owner looks like one that has moved: it has a higher epoch, and its keys have higher versions than before. */
+ * owner looks like one that has moved: it has a higher epoch, and its keys have higher versions than before.
+ *
+ * A shard misses a swap if it, or the decider, is rescued from an outdated replica. The lineages in the epochs reveal
+ * that, and the shard repeats the swap before it learns the new owners. Otherwise it would delete its keys. */
 #include "resp/modes/consistent/leader/runner.h"
 
 /* ---- Within the unit --------------------------------------------------------------------------------------------- */
@@ -61,7 +64,7 @@ static bool fits_owners(const cake__shard_state_t *shard_state, const cake__buck
     const cake__bucket_set_t owned = cake__buckets_of(&shard_state->maps, db, shard_state->number);
     for (unsigned bucket = 0; bucket < CAKE__BUCKETS; bucket++) {
         const uint32_t epoch = cake__bucket_epoch(owners, db, bucket);
-        if (epoch != 0 && epoch <= cake__bucket_epoch(&shard_state->maps, db, bucket))
+        if (epoch != 0 && epoch / CAKE__LINEAGES <= cake__bucket_epoch(&shard_state->maps, db, bucket) / CAKE__LINEAGES)
             return false;
     }
     return memcmp(cake__envelope_set(&shard_state->invocation.envelope, db), &owned, sizeof owned) == 0;
@@ -115,4 +118,66 @@ int cake__swap_decide(cake__runner_t *runner, uint32_t dbs)
     const int err = cake__swap_end_unit(runner, dbs);
     runner->first_version = first_version;
     return err;
+}
+
+/* ---- Missed swaps ------------------------------------------------------------------------------------------------ */
+
+/* Stores the exchanged maps with epochs just below the newest ones. The shard may have missed moves too, so it learns
+ * the owners afterward, as any rescued shard does. */
+static void store_outdated_maps(cake__runner_t *runner, const cake__bucket_maps_t *newest)
+{
+    const cake__shard_state_t *shard_state = &runner->shard_state;
+    cake__buf_t value = {.alloc = runner->context.alloc};
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
+        const bool is_swapped = (shard_state->invocation.swaps.dbs >> db & 1) != 0;
+        cake__bucket_map_t map;
+        for (unsigned bucket = 0; bucket < CAKE__BUCKETS; bucket++) {
+            const uint32_t epoch = cake__bucket_epoch(is_swapped ? newest : &shard_state->maps, db, bucket);
+            if (is_swapped && epoch < CAKE__SWAPPED_EPOCHS + CAKE__LINEAGES)
+                value.err = CAKE_EPARSE;
+            map.owners[bucket] = cake__bucket_owner(&shard_state->maps, db, bucket);
+            map.epochs[bucket] = is_swapped ? epoch - CAKE__LINEAGES : epoch;
+        }
+        if (is_swapped || shard_state->maps.dbs[db] != NULL)
+            cake__bucket_map_encode(&map, db, &value);
+    }
+    cake__txn_fail(&runner->context.txn, value.err);
+    cake__raw_put(&runner->context.txn, cake__slice_str(CAKE__MAPS_RECORD), cake__buf_slice(&value));
+    cake__buf_free(&value);
+}
+
+static void repeat_swaps(cake__runner_t *runner, const cake__swaps_t *missed, const cake__bucket_maps_t *newest)
+{
+    cake__shard_state_t *shard_state = &runner->shard_state;
+    const cake__swaps_t *done = &shard_state->invocation.swaps;
+    cake__runner_begin_maintenance(runner);
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
+        unsigned place = db;
+        while (cake__swaps_origin(done, place) != cake__swaps_origin(missed, db))
+            place++;
+        if (place != db)
+            cake__swap_apply(runner, db, place);
+    }
+    store_outdated_maps(runner, newest);
+    cake__swap_store_state(runner, cake__swap_restore_maps(shard_state), 0);
+    if (cake__runner_end_unit(runner) != 0)
+        (void)cake__refuse(runner, CAKE__REFUSED_FAILED);
+    shard_state->is_valid = false; /* The next item loads the maps, which may have lower epochs than before. */
+}
+
+/* A shard with a sealed move still owns buckets that another shard may have taken and swapped. */
+bool cake__serve_repeat_swaps(cake__runner_t *runner)
+{
+    const cake__shard_state_t *shard_state = &runner->shard_state;
+    cake__bucket_maps_t newest = {.alloc = runner->context.alloc};
+    const int err = cake__bucket_maps_merge(&newest, shard_state->invocation.envelope.data);
+    const cake__swaps_t missed = cake__swaps_find_missed(&shard_state->maps, shard_state->number, &newest);
+    if (err != 0)
+        (void)cake__refuse(runner, CAKE__REFUSED_FAILED);
+    else if (missed.dbs != 0 && !cake__list_is_empty(&shard_state->prepared))
+        (void)cake__guard_close(runner);
+    else if (missed.dbs != 0)
+        repeat_swaps(runner, &missed, &newest);
+    cake__bucket_maps_free(&newest);
+    return true;
 }

@@ -12,6 +12,7 @@
 
 #include "group/group.h"
 #include "resp/modes/consistent/routing/coordinator.h"
+#include "resp/modes/consistent/shards/owners.h"
 #include "resp/protocol/reply_reader.h"
 #include "store/frontend.h"
 
@@ -614,6 +615,15 @@ static bool awaits_woken_clients(cake__routing_t *route)
     return false;
 }
 
+/* A node that has just started may not know all shards that need the changed functions. */
+static bool awaits_plan(cake__routing_t *route)
+{
+    if (!route->changes_functions || cake__owners_are_current(route->consistent))
+        return false;
+    cake__shards_refresh(route->consistent);
+    return true;
+}
+
 static void read_clock(cake__routing_t *route)
 {
     if (route->isolation == CAKE__HOSTED)
@@ -634,7 +644,7 @@ static void send_parts(cake__routing_t *route)
     read_clock(route);
     if (route->err != 0 || route->trail.err != 0)
         cake__coordinator_fail(route, NULL, route->err != 0 ? route->err : route->trail.err);
-    else if (awaits_woken_clients(route))
+    else if (awaits_woken_clients(route) || awaits_plan(route))
         cake__coordinator_retry(route, route->parts[0]);
     else if (route->isolation == CAKE__HOSTED)
         cake__hosted_start(route);

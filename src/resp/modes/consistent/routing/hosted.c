@@ -263,8 +263,9 @@ static void find_owners(cake__routing_t *route)
     covered_dbs |= swaps.dbs;
     hosting->locks_shards = covered_dbs != 0;
     hosting->swaps = swaps.dbs != 0;
-    if (hosting->swaps)
-        cake__route_swap_owners(route, &swaps);
+    cake__buf_clear(&hosting->new_owners);
+    cake__swaps_encode_owners(&swaps, cake__route_maps(route), &hosting->new_owners);
+    route->err = route->err != 0 ? route->err : hosting->new_owners.err;
     if (covered_dbs != 0)
         cake__route_cover(route, covered_dbs);
 }

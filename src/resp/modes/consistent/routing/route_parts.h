@@ -256,9 +256,7 @@ void cake__transfer_end(cake__routing_t *route);
 /* split_database.c */
 /* Adds a part for each owner of the databases, with its buckets in the envelope. */
 void cake__route_cover(cake__routing_t *route, uint32_t dbs);
-/* Computes hosting.new_owners from the same maps. */
-void cake__route_swap_owners(cake__routing_t *route, const cake__swaps_t *swaps);
-/* Adds those owners and a new version to the envelopes of all parts, which are about to vote. */
+/* Adds hosting.new_owners and a new version to the envelopes of all parts, which are about to vote. */
 void cake__route_announce_swap(cake__routing_t *route);
 
 #endif

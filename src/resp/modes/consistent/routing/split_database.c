@@ -95,29 +95,6 @@ const cake__splitter_t cake__database_splitter = {.divide = divide_database, .me
 
 /* ---- Swaps ------------------------------------------------------------------------------------------------------- */
 
-void cake__route_swap_owners(cake__routing_t *route, const cake__swaps_t *swaps)
-{
-    const cake__bucket_maps_t *maps = cake__route_maps(route);
-    cake__buf_t *out = &route->hosting.new_owners;
-    cake__buf_clear(out);
-    for (unsigned db = 0; swaps->dbs >> db != 0; db++) {
-        cake__bucket_map_t changes = {{0}};
-        bool has_changes = false;
-        for (unsigned bucket = 0; bucket < CAKE__BUCKETS; bucket++) {
-            const uint16_t owner = cake__bucket_owner(maps, cake__swaps_origin(swaps, db), bucket);
-            if (owner == cake__bucket_owner(maps, db, bucket))
-                continue;
-            changes.owners[bucket] = owner;
-            changes.epochs[bucket] = cake__bucket_epoch(maps, db, bucket) + 1;
-            route->err = changes.epochs[bucket] == 0 ? CAKE_ETOOBIG : route->err;
-            has_changes = true;
-        }
-        if (has_changes)
-            cake__bucket_map_encode(&changes, db, out);
-    }
-    route->err = route->err != 0 ? route->err : out->err;
-}
-
 /* A watch may have its version from any of the shards, so the new version has to exceed them all. A shard that has
  * reached it meanwhile refuses the vote, and the next attempt has a wider margin. */
 void cake__route_announce_swap(cake__routing_t *route)

@@ -37,6 +37,7 @@ typedef struct cake__mover {
     uint16_t target;
     cake__bucket_set_t buckets;
     uint64_t bytes;          /* The buckets have at least this size. */
+    uint64_t functions;      /* The functions of the source have this digest. */
     cake__shard_verb_t verb; /* The move has reached this step. CAKE__VERB_PULL stands for the whole stream. */
     uint64_t staged;         /* The target has staged the stream up to this position. */
     uint64_t pulled;         /* The pieces on their way to the target end at this position. */
