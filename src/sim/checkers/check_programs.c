@@ -15,6 +15,13 @@
 
 #define RUNS_MAX 50000u /* The search for the order of one episode gives up after this many runs of a program. */
 
+/* Both functions run the script in their argument, so every script can also be a call of a function. */
+#define LIBRARY                                                                                                        \
+    "#!lua name=programs\n"                                                                                            \
+    "local function run(keys, args) return loadstring('local KEYS, redis = ... ' .. args[1])(keys, redis) end\n"       \
+    "redis.register_function('run', run)\n"                                                                            \
+    "redis.register_function{function_name='run_RO', callback=run, flags={'no-writes'}}"
+
 typedef struct search {
     const cake__episode_t *episode;
     cake__runner_t *runner;
@@ -40,6 +47,12 @@ typedef struct search {
 } search_t;
 
 /* ---- The reference ----------------------------------------------------------------------------------------------- */
+
+void cake__put_library(cake__buf_t *commands)
+{
+    cake__put_text(commands, "*4\r\n$8\r\nFUNCTION\r\n$4\r\nLOAD\r\n$7\r\nREPLACE\r\n$%zu\r\n%s\r\n", strlen(LIBRARY),
+                   LIBRARY);
+}
 
 /* The checksum of a dataset ignores the order of a small collection, which replies can show. */
 static uint64_t hash_keys(const cake__database_t *database)

@@ -2,8 +2,8 @@
  *
  * An episode has three keys of each type. A letter names the type: c for strings, l, s, z and h for the collections, x
  * for streams, y for HyperLogLogs, and t for *leases*, which are strings that always get their TTL together. The
- * leases of type u are hashes, whose only field has that TTL. The hashes of type f have fields with long TTLs. No template
- * shows the order of those fields, because a copy between shards forgets whether its hash has ever had a TTL.
+ * leases of type u are hashes, whose only field has that TTL. The hashes of type f have fields with long TTLs. No
+ * template shows the order of those fields, because a copy between shards forgets whether its hash has ever had a TTL.
  *
  *   $a $b $c   the three keys in a random order      $n   the number of the request
  *   $k         one of the strings                    $r   a random number from 0 to 3
@@ -21,13 +21,6 @@
 #define WATCHED_TYPES "clszhf" /* Every change of such a key aborts a watched transaction. */
 #define KEYS_PER_TYPE 3u
 #define TEXT_BYTES    2048u
-
-/* Both functions run the script in their argument, so every script can also be a call of a function. */
-#define LIBRARY                                                                                                        \
-    "#!lua name=programs\n"                                                                                            \
-    "local function run(keys, args) return loadstring('local KEYS, redis = ... ' .. args[1])(keys, redis) end\n"       \
-    "redis.register_function('run', run)\n"                                                                            \
-    "redis.register_function{function_name='run_RO', callback=run, flags={'no-writes'}}"
 
 enum {
     WRITES = 1 << 0,
@@ -230,13 +223,6 @@ static bool is_lease(char type)
 bool cake__has_library(const cake__consistent_run_t *run)
 {
     return run->sharded->library != 0 && run->demands[run->sharded->library]->outcome == CAKE__DEMAND_SUCCEEDED;
-}
-
-void cake__put_library(cake__buf_t *commands)
-{
-    text_t text = {0};
-    append(&text, "*4\r\n$8\r\nFUNCTION\r\n$4\r\nLOAD\r\n$7\r\nREPLACE\r\n$%zu\r\n%s\r\n", strlen(LIBRARY), LIBRARY);
-    cake__put_bytes(commands, text.bytes, text.len);
 }
 
 /* An eviction would delete a single lease. */

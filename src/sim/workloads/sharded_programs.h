@@ -8,8 +8,8 @@
  * all nodes send at about the same time. A last program reads those keys after the faults. An episode is small enough
  * for a search, so the programs need no common key that records their order. Such a key would hide missing locks.
  *
- * A watched transaction takes three programs of one connection: WATCH, a read of the watched key, and the transaction. If
- * EXEC succeeds, the read must have the same reply at the moment of the transaction. */
+ * A watched transaction takes three programs of one connection: WATCH, a read of the watched key, and the transaction.
+ * If EXEC succeeds, the read must have the same reply at the moment of the transaction. */
 #ifndef CAKE_SIM_WORKLOADS_SHARDED_PROGRAMS_H
 #define CAKE_SIM_WORKLOADS_SHARDED_PROGRAMS_H
 
@@ -54,11 +54,11 @@ typedef struct cake__episode {
 void cake__draw_key_types(cake__episode_t *episode);
 /* The program must have its role and its number, and no commands. */
 void cake__draw_program(const cake__episode_t *episode, cake__program_t *program);
-/* Appends the command that loads the functions of the programs. */
-void cake__put_library(cake__buf_t *commands);
 bool cake__has_library(const cake__consistent_run_t *run);
 
 /* check_programs.c */
+/* Appends the command that loads the functions of the programs. */
+void cake__put_library(cake__buf_t *commands);
 /* Replays the episodes on an unsharded database. The node only lends its table of commands and its clock. */
 void cake__check_episodes(cake__consistent_run_t *run, const cake__trial_node_t *node);
 

@@ -10,15 +10,14 @@
 #define KEYS        "g%u.0 g%u.1 g%u.2 g%u.3"
 #define SWAP_ONE_IN 3u
 
-/* The first argument says whether the script swaps before it writes. The reply is the new generation, or else -1. */
+/* The first argument says whether the script swaps before it writes. The reply is the new generation, or else -1. Only
+ * the first read determines later commands, so the script needs few rounds even on a slow network. */
 #define SWAP_LUA                                                                                                       \
-    "local\tR,first,a,b=redis.call,unpack(ARGV);"                                                                      \
-    "local\tfunction\tG(d)R('SELECT',d)local\tv=R('MGET',unpack(KEYS));"                                               \
-    "for\ti=2,4\tdo\tif\tv[i]~=v[1]then\treturn-2\tend\tend\treturn\ttonumber(v[1]or\t0)end;"                          \
-    "local\tn=G(a)if\tn<0\tor\tG(b)~=math.max(n-1,0)then\treturn-1\tend;"                                              \
+    "local\tR,first,a,b=redis.call,unpack(ARGV)local\tn=tonumber(R('MGET',unpack(KEYS))[1]or\t0)local\tnew=n+1;"       \
+    "local\tfunction\tC(d,g)R('SELECT',d)for\ti=1,4\tdo\tif\ttonumber(R('GET',KEYS[i])or\t0)~=g\tthen\tnew=-1\t"       \
+    "end\tend\tend\tC(a,n)C(b,math.max(n-1,0))"                                                                        \
     "if\tfirst=='1'then\tR('SWAPDB',a,b)R('SELECT',a)end;for\ti=1,4\tdo\tR('SET',KEYS[i],n+1)end;"                     \
-    "if\tfirst=='0'then\tR('SWAPDB',b,a)end;"                                                                          \
-    "return\tG(b)==n\tand\tG(a)==n+1\tand\tR('DBSIZE')==4\tand\tn+1\tor-1"
+    "if\tfirst=='0'then\tR('SWAPDB',b,a)end;C(b,n)C(a,n+1)return\tR('DBSIZE')==4\tand\tnew\tor-1"
 
 static uint32_t draw_below(const cake__consistent_run_t *run, uint64_t bound)
 {

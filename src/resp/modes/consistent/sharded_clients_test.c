@@ -1,4 +1,4 @@
-/* These tests check that blocked clients, caches and functions of a sharded database have the order of an unsharded one.
+/* These tests check that blocked clients, caches and functions see the order of an unsharded database.
  * ctest: no-tsan: the simulated cluster has no threads */
 #include "resp/server/scene_test.h"
 #include "resp/modes/consistent/routes_test.h"

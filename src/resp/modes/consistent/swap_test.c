@@ -261,7 +261,7 @@ static void a_node_of_unknown_version_prevents_a_swap(void **state)
     cluster_cut_off(&fixture.site.test.voting.cluster, 3, true);
     wait_ms(&fixture.site.test, 10000);
     cake__peer_find(consistent_of(&fixture.site, 1)->store, 3)->version = (cake__version_t){0};
-    assert_replies(&fixture.site, start_swap(&fixture), "-ERR SWAPDB cannot run, because node 3 (;");
+    assert_replies(&fixture.site, start_swap(&fixture), "-NOREPLICAS the command has not run, bec;");
     assert_values(&fixture, "*2*2$1a$1b*2$1c$1d;");
     test_close(&fixture.site.test);
 }

@@ -3,8 +3,8 @@
  * Every move gives its buckets a higher *epoch*. A shard's own map is exact for the buckets that it owns, and names the
  * next owner of those that it has given away. All other maps are caches, which merge by keeping the highest epoch.
  *
- * SWAPDB raises the epochs of all buckets of its databases. From then on, an epoch has its highest bit set, and its four
- * lowest bits are the *lineage* of the keys: the number that their database had before any swap.
+ * SWAPDB raises the epochs of all buckets of its databases. From then on, an epoch has its highest bit set, and its
+ * four lowest bits are the *lineage* of the keys: the number that their database had before any swap.
  *
  *      maps   for each database: varint number | runs      run   varint length | varint owner | varint epoch */
 #ifndef CAKE_RESP_MODES_CONSISTENT_FORMATS_BUCKET_MAP_H

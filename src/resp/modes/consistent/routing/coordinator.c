@@ -532,8 +532,10 @@ void cake__coordinator_begin_commit(cake__routing_t *route)
     const cake__shard_t *decider = cake__shards_open(route->consistent, is_lock ? CAKE__HOME : route->decider->shard);
     route->id = cake__draw_u64(route->consistent->store->env) | 1;
     route->fence = decider == NULL ? 0 : decider->fence;
+    /* The decision of a host follows within about a round, and a reservation lasts for four. */
+    const uint64_t least_ms = cake__max_u64(CAKE__LOCK_PATIENCE_MS, route->hosting.reserved_ms / 2);
     if (!is_lock)
-        route->patience_ms = cake__min_u64(CAKE__LOCK_PATIENCE_MS + 2 * route->fenced_ms, PATIENCE_MAX_MS);
+        route->patience_ms = cake__min_u64(least_ms + 2 * route->fenced_ms, PATIENCE_MAX_MS);
     route->attempt_ns = cake__now_ns(route->consistent->store->env);
 }
 

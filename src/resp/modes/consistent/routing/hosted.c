@@ -462,7 +462,7 @@ static bool rejects_swap(cake__routing_t *route)
     char lacking[CAKE__STORE_LACKING_TEXT], text[CAKE__STORE_LACKING_TEXT + 64];
     if (!route->hosting.swaps || !cake__store_lacks(route->consistent->store, CAKE__FEATURE_CROSS_SHARD, lacking))
         return false;
-    (void)snprintf(text, sizeof text, "-ERR SWAPDB cannot run, because %s; nothing was written\r\n", lacking);
+    (void)snprintf(text, sizeof text, "-NOREPLICAS the command has not run, because %s\r\n", lacking);
     answer_with_error(route, cake__slice_str(text));
     return true;
 }
