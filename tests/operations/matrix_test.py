@@ -153,7 +153,7 @@ def can_download_rdb(node):
         pass
     if line.startswith(b"$EOF:"):
         return client.file.read(5) == b"REDIS"
-    assert re.search(rb"database (is sharded|2 has another mode).* datacake export", line), line
+    assert re.search(rb"database 2 has another mode.* datacake export", line), line
     return False
 
 

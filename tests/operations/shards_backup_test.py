@@ -107,8 +107,6 @@ def test_a_sharded_database_survives_a_drain_and_a_restore(cluster):
     refused(run("backup", "--data-dir", first.dir / "data", cluster.dir / "local"), 5, "has sharded databases")
     refused(first.run("groups", "--backup", cluster.dir / "copies", "--node", "1"), 5, "use datacake backup")
     refused(first.run("convert", "0", "--to", "data"), 5, "database 0 is sharded")
-    replica = Client(first)
-    assert replica("REPLCONF", "capa", "eof", "rdb-only", 1) == b"OK" and "is sharded" in str(replica("SYNC"))
 
     latest = read_rounds(first)
     check_missing_shards(cluster, backup)

@@ -222,6 +222,8 @@ CHANGED_SINCE_0_4_0: list[Change] = [
     Change("operations/shards_test.py", "would reject 1 of 1", "Up to 1 of 1", ACROSS_SLOTS),
     Change("../bindings/python/tests/database_test.py", 'not ask_redis(node, "SUNION a b").startswith(b"-CROSSSLOT")',
            "node.database_shards().databases != (0,)", ACROSS_SLOTS),
+    Change("operations/shards_backup_test.py", """ and "is sharded" in str(replica("SYNC"))""", "",
+           "an RDB download now includes sharded databases"),
     *allow_binary_keys("operations/files_test.py"),
     Change("http/access_test.py", "if listed != documented:", "if not listed >= documented:", "there are new commands"),
     Change("operations/redis_command_test.py",
