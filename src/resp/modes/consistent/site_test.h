@@ -17,7 +17,8 @@ typedef struct {
     bool omits_data_db;             /* Otherwise database 1 has the mode data. */
     unsigned cluster_nodes;         /* If bit N is set, the port of node N is a Cluster port. */
     bool is_sharded;
-    bool has_second_db; /* Database 1 is consistent too, but never sharded. */
+    bool has_second_db; /* Database 1 is consistent too. */
+    bool is_second_db_sharded;
 } site_t;
 
 /* A pipeline consists of commands in the inline format of RESP. */
@@ -60,7 +61,7 @@ static inline void open_redis(site_t *site, int id)
                                           .cluster_addr = is_cluster ? addr : NULL,
                                           .groups = node->groups,
                                           .consistent_dbs = site->has_second_db ? 3 : 1,
-                                          .sharded_dbs = site->is_sharded};
+                                          .sharded_dbs = site->is_second_db_sharded ? 3 : site->is_sharded};
     assert_int_equal(cake_redis_open(site->test.voting.cluster.members[id].store, &options, &site->redis[id]), 0);
 }
 

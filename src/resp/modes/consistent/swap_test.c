@@ -1,5 +1,5 @@
-/* These tests swap the sharded database 0 with the unsharded database 1, so that every bucket changes its owner. Node 1
- * has the client. */
+/* These tests swap the sharded database 0 with the unsharded database 1, so that every bucket changes its owner. One
+ * test shards both databases. Node 1 has the client. */
 #include "resp/modes/consistent/control/control.h"
 #include "resp/modes/consistent/routes_test.h"
 #include "resp/modes/consistent/routing/route_parts.h"
@@ -37,10 +37,10 @@ static void assert_values(fixture_t *fixture, const char *values)
     assert_script(fixture, "local a=R('MGET',near,far) R('SELECT',1) return {a,R('MGET',near,far)}", values);
 }
 
-static void open_fixture(fixture_t *fixture)
+static void open_databases(fixture_t *fixture, bool are_both_sharded)
 {
     site_t *site = &fixture->site;
-    *site = (site_t){.is_sharded = true, .has_second_db = true};
+    *site = (site_t){.is_sharded = true, .has_second_db = true, .is_second_db_sharded = are_both_sharded};
     open_site(site);
     wait_ms(&site->test, 15000);
     pause_moves(site, true);
@@ -48,6 +48,11 @@ static void open_fixture(fixture_t *fixture)
     fixture->far = key_on(site, 3, 1);
     assert_script(fixture, "R('MSET',near,'a',far,'b') R('SELECT',1) return R('MSET',near,'c',far,'d')", "+OK;");
     wait_ms(&site->test, 100);
+}
+
+static void open_fixture(fixture_t *fixture)
+{
+    open_databases(fixture, false);
 }
 
 static cake__shard_state_t *state_on(const fixture_t *fixture, int id)
@@ -200,7 +205,6 @@ static void miss_swap(fixture_t *fixture, cake__shard_t *shard, const char *scri
         wait_ms(&fixture->site.test, 1);
     (void)call_shard(&fixture->site, shard, (cake__envelope_t){CAKE__VERB_ABORT, .id = pipeline->route->id}, "");
     assert_replies(&fixture->site, pipeline, "+OK;");
-    wait_ms(&fixture->site.test, 8000);
 }
 
 static void a_shard_repeats_a_swap_that_it_has_missed(void **state)
@@ -208,6 +212,7 @@ static void a_shard_repeats_a_swap_that_it_has_missed(void **state)
     fixture_t fixture;
     open_fixture(&fixture);
     miss_swap(&fixture, shard_led_by(&fixture.site, 3, 3), "R('GET',near) return R('SWAPDB',0,1)");
+    wait_ms(&fixture.site.test, 8000);
     assert_values(&fixture, "*2*2$1c$1d*2$1a$1b;");
     test_close(&fixture.site.test);
 }
@@ -218,7 +223,24 @@ static void the_home_group_repeats_a_swap_that_it_has_missed(void **state)
     open_fixture(&fixture);
     const int leader = cake__executor_leader(&consistent_of(&fixture.site, 1)->home.executor);
     miss_swap(&fixture, &consistent_of(&fixture.site, leader)->home, "R('GET',near) return R('SWAPDB',0,1)");
+    wait_ms(&fixture.site.test, 8000);
     assert_values(&fixture, "*2*2$1c$1d*2$1a$1b;");
+    test_close(&fixture.site.test);
+}
+
+/* The shard owns the same buckets in both databases, so only the lineages show that it has missed the first swap. */
+static void a_second_swap_does_not_hide_a_missed_one(void **state)
+{
+    fixture_t fixture;
+    open_databases(&fixture, true);
+    const cake__shard_state_t *shard_state = state_on(&fixture, 3);
+    const cake__bucket_set_t first = cake__buckets_of(&shard_state->maps, 0, shard_state->number);
+    const cake__bucket_set_t second = cake__buckets_of(&shard_state->maps, 1, shard_state->number);
+    assert_memory_equal(&first, &second, sizeof first);
+    miss_swap(&fixture, shard_led_by(&fixture.site, 3, 3), "R('GET',near) return R('SWAPDB',0,1)");
+    assert_replies(&fixture.site, start_swap(&fixture), "+OK;");
+    wait_ms(&fixture.site.test, 8000);
+    assert_values(&fixture, "*2*2$1a$1b*2$1c$1d;");
     test_close(&fixture.site.test);
 }
 
@@ -254,6 +276,26 @@ static void the_lineages_reveal_any_series_of_swaps(void **state)
     cake__bucket_maps_free(&newest);
 }
 
+static bool is_home(const cake__shard_t *owner, unsigned db, unsigned bucket)
+{
+    return owner->number == CAKE__HOME;
+}
+
+/* The shard claims buckets of database 0, which the home group owns after the swap. */
+static void a_claim_from_before_a_swap_revives_no_bucket(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    cake__shard_t *shard = shard_led_by(&fixture.site, 3, 3);
+    cake_post_t post = {.fn = survey, .arg = shard};
+    shard->consistent->store->env->ops->post(shard->consistent->store->env, &post);
+    wait_ms(&fixture.site.test, 100);
+    swap_maps(&shard->consistent->sharding.maps, 0, 1);
+    assert_true(cake__shard_claims(shard, 0, cake__bucket_of(S(fixture.far.text))));
+    assert_false(cake__shard_revive_buckets(shard, is_home));
+    test_close(&fixture.site.test);
+}
+
 static void a_node_of_unknown_version_prevents_a_swap(void **state)
 {
     fixture_t fixture;
@@ -262,6 +304,7 @@ static void a_node_of_unknown_version_prevents_a_swap(void **state)
     wait_ms(&fixture.site.test, 10000);
     cake__peer_find(consistent_of(&fixture.site, 1)->store, 3)->version = (cake__version_t){0};
     assert_replies(&fixture.site, start_swap(&fixture), "-NOREPLICAS the command has not run, bec;");
+    assert_script(&fixture, "if R('EXISTS',far)==0 then R('SWAPDB',0,1) end return 1", ":1;");
     assert_values(&fixture, "*2*2$1a$1b*2$1c$1d;");
     test_close(&fixture.site.test);
 }
@@ -334,7 +377,9 @@ int main(void)
         cmocka_unit_test(a_swap_with_outdated_epochs_starts_again),
         cmocka_unit_test(a_shard_repeats_a_swap_that_it_has_missed),
         cmocka_unit_test(the_home_group_repeats_a_swap_that_it_has_missed),
+        cmocka_unit_test(a_second_swap_does_not_hide_a_missed_one),
         cmocka_unit_test(the_lineages_reveal_any_series_of_swaps),
+        cmocka_unit_test(a_claim_from_before_a_swap_revives_no_bucket),
         cmocka_unit_test(a_node_of_unknown_version_prevents_a_swap),
         cmocka_unit_test(a_script_on_a_shard_respects_a_new_fence),
         cmocka_unit_test(a_prepared_swap_prevents_a_fence),

@@ -52,7 +52,8 @@ void cake__settlement_repeat_calls(cake__consistent_t *consistent);
 extern const cake__shard_port_ops_t cake__shard_port_ops;
 typedef bool (*cake__bucket_test_fn)(const cake__shard_t *shard, unsigned db, unsigned bucket);
 /* The target of a move can lose its buckets, while the source still has the keys. Such buckets return to their source
- * with a higher epoch. is_gone is asked about the target. Returns whether the source has such buckets. */
+ * with a higher epoch. is_gone is asked about the target. Returns whether the source has such buckets. A claim from
+ * before a swap does not count, because its keys now belong to another database. */
 bool cake__shard_revive_buckets(cake__shard_t *source, cake__bucket_test_fn is_gone);
 
 /* disputes.c. `claims` are the maps of the shard. */

@@ -246,6 +246,7 @@ bool cake__shard_revive_buckets(cake__shard_t *source, cake__bucket_test_fn is_g
         for (unsigned bucket = 0; map != NULL && bucket < CAKE__BUCKETS; bucket++) {
             const cake__shard_t *owner = cake__shards_find(consistent, map->owners[bucket]);
             if (owner == NULL || !cake__shard_claims(source, db, bucket) || !is_gone(owner, db, bucket) ||
+                cake__bucket_lineage(&source->holdings.claims, db, bucket) != cake__bucket_lineage(known, db, bucket) ||
                 cake__epoch_after(map->epochs[bucket]) < map->epochs[bucket])
                 continue;
             CAKE_ASSERT(owner != source);
@@ -302,7 +303,8 @@ static bool takes_part(const cake__shard_t *shard)
            (cake__shard_has_replica(shard) || cake__shards_own_buckets(shard->consistent, shard->number));
 }
 
-/* A source may still give a bucket away until its sealed move has ended, so it revives no bucket before that. */
+/* A source may still give a bucket away until its sealed move has ended, so it revives no bucket before that. A
+ * shard that has missed a swap only seems to lack buckets. */
 static bool await_shards(cake__consistent_t *consistent, cake__operation_t *operation)
 {
     if (!cake__owners_are_current(consistent)) {
@@ -312,8 +314,9 @@ static bool await_shards(cake__consistent_t *consistent, cake__operation_t *oper
     const bool has_losses = assess(consistent).to_repair > 0;
     CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
     {
-        if (takes_part(shard) && (!cake__shard_has_replica(shard) || !has_responded(shard) ||
-                                  shard->report.is_unsettled || (has_losses && shard->report.is_sealed))) {
+        if (takes_part(shard) &&
+            (!cake__shard_has_replica(shard) || !has_responded(shard) || shard->report.is_unsettled ||
+             (has_losses && shard->report.is_sealed) || cake__shard_repeats_swaps(shard, &shard->holdings.claims))) {
             cake__operation_wait(operation, "waiting for shard %u", shard->number);
             return false;
         }

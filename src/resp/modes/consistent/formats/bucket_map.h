@@ -57,10 +57,14 @@ static inline uint32_t cake__epoch_after(uint32_t epoch)
     return epoch + (epoch >= CAKE__SWAPPED_EPOCHS ? CAKE__LINEAGES : 1);
 }
 
+static inline unsigned cake__epoch_lineage(uint32_t epoch, unsigned db)
+{
+    return epoch >= CAKE__SWAPPED_EPOCHS ? epoch % CAKE__LINEAGES : db;
+}
+
 static inline unsigned cake__bucket_lineage(const cake__bucket_maps_t *maps, unsigned db, unsigned bucket)
 {
-    const uint32_t epoch = cake__bucket_epoch(maps, db, bucket);
-    return epoch >= CAKE__SWAPPED_EPOCHS ? epoch % CAKE__LINEAGES : db;
+    return cake__epoch_lineage(cake__bucket_epoch(maps, db, bucket), db);
 }
 
 cake__bucket_set_t cake__buckets_of(const cake__bucket_maps_t *maps, unsigned db, uint16_t shard);

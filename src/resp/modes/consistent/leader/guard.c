@@ -585,7 +585,11 @@ int cake__guard_end_unit(cake__runner_t *runner, bool is_vetoed)
     const cake__shard_verb_t verb = invocation->envelope.verb;
     if (runner->shard_state.host.is_active)
         cake__host_end_unit(runner);
-    const uint32_t swapped_dbs = invocation->swaps.dbs == 0 ? 0 : cake__swap_restore_maps(&runner->shard_state);
+    uint32_t swapped_dbs = 0;
+    if (invocation->swaps.dbs != 0) {
+        cake__swap_check_lineages(runner);
+        swapped_dbs = cake__swap_restore_maps(&runner->shard_state);
+    }
     invocation->is_open = runner->direct.has_shared_cursors = false;
     runner->direct.random_state = 0;
     runner->context.event_alias = NULL;

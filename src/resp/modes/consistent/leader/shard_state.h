@@ -311,6 +311,9 @@ void cake__swap_apply(struct cake__runner *runner, unsigned first, unsigned seco
 uint32_t cake__swap_restore_maps(cake__shard_state_t *shard_state);
 /* Returns false after a refusal if the new owners or the new version of the envelope are outdated. */
 bool cake__swap_admit(struct cake__runner *runner);
+/* Refuses the vote of a shard that has missed an earlier swap, which the new owners would hide. The unit has run, and
+ * has not restored its maps yet. */
+void cake__swap_check_lineages(struct cake__runner *runner);
 /* A unit that applies a prepared swap calls the next two functions. The keys get at least this version. */
 void cake__swap_store_state(struct cake__runner *runner, uint32_t dbs, uint64_t version);
 int cake__swap_end_unit(struct cake__runner *runner, uint32_t dbs);

@@ -84,6 +84,34 @@ bool cake__swap_admit(cake__runner_t *runner)
     return runner->direct.dataset->version < envelope->new_version || cake__refuse(runner, CAKE__REFUSED_CHANGED);
 }
 
+/* Within the unit, the maps have been exchanged, but their epochs still refer to the origins. */
+static bool fits_lineages(const cake__shard_state_t *shard_state, const cake__bucket_maps_t *owners, unsigned db)
+{
+    const unsigned origin = cake__swaps_origin(&shard_state->invocation.swaps, db);
+    for (unsigned bucket = 0; bucket < CAKE__BUCKETS; bucket++) {
+        if (cake__shard_state_owns(shard_state, db, bucket) &&
+            cake__epoch_lineage(cake__bucket_epoch(&shard_state->maps, db, bucket), origin) !=
+                cake__bucket_lineage(owners, db, bucket))
+            return false;
+    }
+    return true;
+}
+
+void cake__swap_check_lineages(cake__runner_t *runner)
+{
+    const cake__invocation_t *invocation = &runner->shard_state.invocation;
+    if ((invocation->envelope.flags & CAKE__SWAPS) == 0 || runner->context.txn.err != 0)
+        return;
+    cake__bucket_maps_t owners = {.alloc = runner->context.alloc};
+    const int err = cake__bucket_maps_merge(&owners, invocation->envelope.new_owners);
+    bool fits = err == 0;
+    for (unsigned db = 0; invocation->swaps.dbs >> db != 0; db++)
+        fits = fits && ((invocation->swaps.dbs >> db & 1) == 0 || fits_lineages(&runner->shard_state, &owners, db));
+    cake__bucket_maps_free(&owners);
+    if (!fits)
+        (void)cake__refuse(runner, err != 0 ? CAKE__REFUSED_FAILED : CAKE__REFUSED_MOVED);
+}
+
 /* ---- Committing -------------------------------------------------------------------------------------------------- */
 
 /* The keys that the shard hides have changed their database too. */

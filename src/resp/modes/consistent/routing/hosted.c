@@ -222,9 +222,10 @@ static cake__reader_t read_calls(const cake__hosting_t *hosting)
     return cake__reader(hosting->report.calls.data, hosting->report.calls.len);
 }
 
+/* A swap can fail the unit on this node (rejects_swap), which no guess may do. */
 static bool is_avoided(const cake__hosting_t *hosting, const cake__remote_call_t *call, uint16_t owner)
 {
-    return hosting->avoidances > 1 ||
+    return call->kind == CAKE__REMOTE_SWAP || hosting->avoidances > 1 ||
            (hosting->avoidances == 1 && (owner == hosting->avoided || cake__is_for_all_shards(call)));
 }
 
