@@ -664,7 +664,8 @@ def test_a_sharded_database_is_migrated_exported_and_imported(cluster: Cluster) 
         assert node.run("import", directory, "--replace").status == 0
         assert_equal(source, client, 2)
         write(source, "SWAPDB 0 1")
-        refused(node.run("import", directory, "--replace", "--progress=none"), 5, "SWAPDB", "import dump.rdb")
+        assert node.run("import", directory, "--replace").status == 0
+        assert_equal(source, client, 2)
 
 
 def test_a_migration_replaces_and_follows_strong_keys(cluster: Cluster) -> None:
