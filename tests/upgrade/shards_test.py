@@ -155,7 +155,13 @@ def test_commands_across_slots_wait_for_the_last_upgrade(cluster):
         return [row["command"] for row in first.ask("GET", "/cluster/shards/check").json()["rejections"]]
     for node in nodes:
         wait_for("the rejection", lambda node=node: "CROSSSLOT" in str(Client(node)("SUNION", "a", "b")))
-    assert client("MULTI") == b"OK" and "version 0.4.0" in str(client("SUNION", "a", "b")) and client("DISCARD")
+
+    def is_rejected_when_queued():
+        assert client("MULTI") == b"OK"
+        reply = client("SUNION", "a", "b")
+        assert isinstance(executed := client("EXEC"), RuntimeError) or "CROSSSLOT" in str(executed)
+        return "version 0.4.0" in str(reply)
+    wait_for("the first node to learn the version of the second", is_rejected_when_queued)
     assert predict_rejections() == ["sunion"]
     second.stop()
     second.program = DATACAKE

@@ -118,7 +118,7 @@ class Databases(unittest.TestCase):
         self.assertEqual(check.cross_shard_commands, 3)
         self.assertEqual([(row.command, row.example, row.hash_tag, row.count) for row in check.costs],
                          [("sunion", "SUNION set:a set:b", "{set}", 2), ("sinter", "SINTER a b", None, 1)])
-        self.assertEqual(check.rejections, ())
+        self.assertEqual(check.rejections, [])
 
     def test_invalid_arguments(self) -> None:
         self.assertRaises(datacake.InvalidError, nodes[0].database, 16)
