@@ -17,7 +17,7 @@ typedef struct {
     bool omits_data_db;             /* Otherwise database 1 has the mode data. */
     unsigned cluster_nodes;         /* If bit N is set, the port of node N is a Cluster port. */
     bool is_sharded;
-    bool has_second_db; /* Database 1 is consistent too. */
+    bool has_second_db; /* Database 1 has the mode consistent, as database 0 always does. */
     bool is_second_db_sharded;
 } site_t;
 

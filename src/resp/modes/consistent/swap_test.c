@@ -228,7 +228,8 @@ static void the_home_group_repeats_a_swap_that_it_has_missed(void **state)
     test_close(&fixture.site.test);
 }
 
-/* The shard owns the same buckets in both databases, so only the lineages show that it has missed the first swap. */
+/* The shard has the same hash slots in both databases, so missing the first SWAPDB does not change what it owns. It
+ * must notice that its keys come from the wrong database, and apply the first swap before the second one. */
 static void a_second_swap_does_not_hide_a_missed_one(void **state)
 {
     fixture_t fixture;
@@ -281,7 +282,8 @@ static bool is_home(const cake__shard_t *owner, unsigned db, unsigned bucket)
     return owner->number == CAKE__HOME;
 }
 
-/* The shard claims buckets of database 0, which the home group owns after the swap. */
+/* A shard that has missed a SWAPDB still reports its old hash slots of database 0. A recovery must not return those
+ * slots to that shard, because its keys now belong to database 1. */
 static void a_claim_from_before_a_swap_revives_no_bucket(void **state)
 {
     fixture_t fixture;

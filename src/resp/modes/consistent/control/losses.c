@@ -303,8 +303,8 @@ static bool takes_part(const cake__shard_t *shard)
            (cake__shard_has_replica(shard) || cake__shards_own_buckets(shard->consistent, shard->number));
 }
 
-/* A source may still give a bucket away until its sealed move has ended, so it revives no bucket before that. A
- * shard that has missed a swap only seems to lack buckets. */
+/* A source may still give a bucket away until its sealed move has ended, so it revives no bucket before that. The
+ * recovery also waits until each shard has repeated any SWAPDB that it has missed, or its keys would count as lost. */
 static bool await_shards(cake__consistent_t *consistent, cake__operation_t *operation)
 {
     if (!cake__owners_are_current(consistent)) {

@@ -311,8 +311,8 @@ void cake__swap_apply(struct cake__runner *runner, unsigned first, unsigned seco
 uint32_t cake__swap_restore_maps(cake__shard_state_t *shard_state);
 /* Returns false after a refusal if the new owners or the new version of the envelope are outdated. */
 bool cake__swap_admit(struct cake__runner *runner);
-/* Refuses the vote of a shard that has missed an earlier swap, which the new owners would hide. The unit has run, and
- * has not restored its maps yet. */
+/* Refuses a SWAPDB if this shard has missed an earlier one, because the new maps would erase the evidence of that. Call
+ * the function after the commands have run, and before cake__swap_restore_maps. */
 void cake__swap_check_lineages(struct cake__runner *runner);
 /* A unit that applies a prepared swap calls the next two functions. The keys get at least this version. */
 void cake__swap_store_state(struct cake__runner *runner, uint32_t dbs, uint64_t version);

@@ -84,7 +84,8 @@ bool cake__swap_admit(cake__runner_t *runner)
     return runner->direct.dataset->version < envelope->new_version || cake__refuse(runner, CAKE__REFUSED_CHANGED);
 }
 
-/* Within the unit, the maps have been exchanged, but their epochs still refer to the origins. */
+/* Returns whether the shard and the new owners agree on the original database of the keys that the shard now has in
+ * `db`. SWAPDB has already exchanged the shard's maps, so their epochs are read with the previous database number. */
 static bool fits_lineages(const cake__shard_state_t *shard_state, const cake__bucket_maps_t *owners, unsigned db)
 {
     const unsigned origin = cake__swaps_origin(&shard_state->invocation.swaps, db);

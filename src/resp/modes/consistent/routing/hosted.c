@@ -222,7 +222,8 @@ static cake__reader_t read_calls(const cake__hosting_t *hosting)
     return cake__reader(hosting->report.calls.data, hosting->report.calls.len);
 }
 
-/* A swap can fail the unit on this node (rejects_swap), which no guess may do. */
+/* Returns whether to withhold a call that the script has made after a guessed reply. SWAPDB is always withheld, because
+ * rejects_swap could otherwise fail the script for a command that it would not send after the true reply. */
 static bool is_avoided(const cake__hosting_t *hosting, const cake__remote_call_t *call, uint16_t owner)
 {
     return call->kind == CAKE__REMOTE_SWAP || hosting->avoidances > 1 ||
