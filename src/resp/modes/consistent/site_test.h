@@ -18,6 +18,7 @@ typedef struct {
     unsigned cluster_nodes;         /* If bit N is set, the port of node N is a Cluster port. */
     bool is_sharded;
     bool has_second_db; /* Database 1 has the mode consistent, as database 0 always does. */
+    bool has_third_db;  /* Databases 1 and 2 have the mode consistent. */
     bool is_second_db_sharded;
 } site_t;
 
@@ -36,7 +37,8 @@ typedef struct {
 
 static inline void open_redis(site_t *site, int id)
 {
-    static const cake_redis_db_t dbs[] = {{.number = 0, .keyspace = "zero"}, {.number = 1, .keyspace = "one"}};
+    static const cake_redis_db_t dbs[] = {
+        {.number = 0, .keyspace = "zero"}, {.number = 1, .keyspace = "one"}, {.number = 2, .keyspace = "two"}};
     cake_machine_t machine = *cake_redis_machine(), shard_machine = *cake_redis_shard_machine();
     const cake_machine_t *machines[] = {&machine, &shard_machine};
     machine.arg = &site->test.voting.cluster.members[id].node->env->alloc; /* A crash frees the heap of the host. */
@@ -56,11 +58,13 @@ static inline void open_redis(site_t *site, int id)
     const cake_redis_options_t options = {sizeof options,
                                           is_cluster ? NULL : addr,
                                           dbs,
-                                          CAKE_COUNT_OF(dbs) - site->omits_data_db,
+                                          CAKE_COUNT_OF(dbs) - !site->has_third_db - site->omits_data_db,
                                           .trusts_network = true,
                                           .cluster_addr = is_cluster ? addr : NULL,
                                           .groups = node->groups,
-                                          .consistent_dbs = site->has_second_db ? 3 : 1,
+                                          .consistent_dbs = site->has_third_db    ? 7
+                                                            : site->has_second_db ? 3
+                                                                                  : 1,
                                           .sharded_dbs = site->is_second_db_sharded ? 3 : site->is_sharded};
     assert_int_equal(cake_redis_open(site->test.voting.cluster.members[id].store, &options, &site->redis[id]), 0);
 }

@@ -1,5 +1,5 @@
 /* These tests swap the sharded database 0 with the unsharded database 1, so that every bucket changes its owner. One
- * test shards both databases. Node 1 has the client. */
+ * test shards both databases, and one also uses the unsharded database 2. Node 1 has the client. */
 #include "resp/modes/consistent/control/control.h"
 #include "resp/modes/consistent/routes_test.h"
 #include "resp/modes/consistent/routing/route_parts.h"
@@ -40,7 +40,7 @@ static void assert_values(fixture_t *fixture, const char *values)
 static void open_databases(fixture_t *fixture, bool are_both_sharded)
 {
     site_t *site = &fixture->site;
-    *site = (site_t){.is_sharded = true, .has_second_db = true, .is_second_db_sharded = are_both_sharded};
+    *site = (site_t){.is_sharded = true, .has_third_db = true, .is_second_db_sharded = are_both_sharded};
     open_site(site);
     wait_ms(&site->test, 15000);
     pause_moves(site, true);
@@ -277,6 +277,26 @@ static void the_lineages_reveal_any_series_of_swaps(void **state)
     cake__bucket_maps_free(&newest);
 }
 
+/* A home group that is rescued from a replica without either swap must not take its keys of database 1 for those that
+ * the shards have in database 0. */
+static void a_swap_of_unsharded_databases_has_lineages(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    test_pipeline_t *pipeline = new_pipeline(&fixture.site);
+    pipeline->item.db = 1;
+    queue_command(pipeline, "EVAL \"return redis.call('SWAPDB',1,2)\" 0");
+    assert_replies(&fixture.site, pipeline, "+OK;");
+    assert_replies(&fixture.site, start_swap(&fixture), "+OK;");
+    wait_ms(&fixture.site.test, 3000);
+    const cake__swaps_t missed =
+        cake__swaps_find_missed(&(cake__bucket_maps_t){0}, CAKE__HOME, &consistent_of(&fixture.site, 1)->sharding.maps);
+    assert_int_equal(cake__swaps_origin(&missed, 0), 2);
+    assert_int_equal(cake__swaps_origin(&missed, 2), 1);
+    assert_script(&fixture, "R('SELECT',2) return R('MGET',near,far)", "*2$1c$1d;");
+    test_close(&fixture.site.test);
+}
+
 static bool is_home(const cake__shard_t *owner, unsigned db, unsigned bucket)
 {
     return owner->number == CAKE__HOME;
@@ -381,6 +401,7 @@ int main(void)
         cmocka_unit_test(the_home_group_repeats_a_swap_that_it_has_missed),
         cmocka_unit_test(a_second_swap_does_not_hide_a_missed_one),
         cmocka_unit_test(the_lineages_reveal_any_series_of_swaps),
+        cmocka_unit_test(a_swap_of_unsharded_databases_has_lineages),
         cmocka_unit_test(a_claim_from_before_a_swap_revives_no_bucket),
         cmocka_unit_test(a_node_of_unknown_version_prevents_a_swap),
         cmocka_unit_test(a_script_on_a_shard_respects_a_new_fence),

@@ -373,12 +373,13 @@ static bool admit_transfer(cake__resp_call_t *call)
     return false;
 }
 
-/* Without a host, only the home group can swap two databases, and only if they are not sharded. */
+/* Only a unit with a host records the lineages. Once any database is sharded, a swap of two unsharded ones needs them
+ * too, because their keys may move to the shards later. */
 static bool admit_swap(cake__resp_call_t *call, cake__nesting_t nesting)
 {
     cake__runner_t *runner = cake__runner_of(call);
     const cake__shard_state_t *shard_state = &runner->shard_state;
-    if (!shard_state->host.is_active && !names_sharded_db(call, shard_state))
+    if (!shard_state->host.is_active && (shard_state->sharded_dbs == 0 || !shard_state->invocation.may_cross))
         return lock_shard(runner);
     (void)allow_roaming(runner);
     if (!shard_state->host.is_active)
