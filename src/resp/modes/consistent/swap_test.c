@@ -97,6 +97,17 @@ static void later_commands_of_the_unit_see_the_swap(void **state)
     test_close(&fixture.site.test);
 }
 
+/* With a round for each swap, the script would reach its time limit. */
+static void many_swaps_share_a_round(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    move_nodes_apart(&fixture.site);
+    assert_script(&fixture, "for i=1,1001 do R('SWAPDB',0,1) end return 1", ":1;");
+    assert_values(&fixture, "*2*2$1c$1d*2$1a$1b;");
+    test_close(&fixture.site.test);
+}
+
 static void a_failed_swap_changes_nothing(void **state)
 {
     fixture_t fixture;
@@ -392,6 +403,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(the_buckets_return_to_their_places_after_a_swap),
         cmocka_unit_test(later_commands_of_the_unit_see_the_swap),
+        cmocka_unit_test(many_swaps_share_a_round),
         cmocka_unit_test(a_failed_swap_changes_nothing),
         cmocka_unit_test(swapped_keys_are_newer_than_all_shards_were),
         cmocka_unit_test(a_prepared_shard_neither_deletes_nor_lacks_buckets),

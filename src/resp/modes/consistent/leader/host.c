@@ -111,6 +111,13 @@ static bool has_room_for_call(cake__runner_t *runner)
     return cake__direct_spend(txn, 1 + host->call.len / BYTES_PER_OPERATION);
 }
 
+/* SWAPDB has no reply to guess, so the call after a certain swap is certain too. */
+static void note_certain_call(cake__host_run_t *host, cake_slice_t call)
+{
+    host->report.certain_len = host->calls.len;
+    host->has_guessed = *(const uint8_t *)call.data != CAKE__REMOTE_SWAP;
+}
+
 cake_slice_t cake__host_call(cake__runner_t *runner)
 {
     cake__host_run_t *host = cake__host_of(runner);
@@ -128,10 +135,12 @@ cake_slice_t cake__host_call(cake__runner_t *runner)
             cake__txn_fail(&runner->context.txn, next.err);
         } else if (host->diverged_count == 0) {
             host->diverged_count = host->call_count;
-            host->report.certain_len = host->calls.len;
+            note_certain_call(host, call);
             host->cutoff_ns = cake__deadline_ns(runner->context.store->env, GUESSING_MS) +
                               (cake__now_ns(runner->context.store->env) - runner->context.phase.now_ns);
             index_predictions(runner);
+        } else if (!host->has_guessed) {
+            note_certain_call(host, call);
         }
         result = host->diverged_count == 0 ? result : predict(host, call);
     }
