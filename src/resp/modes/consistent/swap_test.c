@@ -3,6 +3,7 @@
 #include "resp/modes/consistent/control/control.h"
 #include "resp/modes/consistent/routes_test.h"
 #include "resp/modes/consistent/routing/route_parts.h"
+#include "resp/server/scene_test.h"
 #include "store/replicas/peers.h"
 #include "types/dataset/snapshot.h"
 
@@ -294,10 +295,11 @@ static void a_swap_of_unsharded_databases_has_lineages(void **state)
 {
     fixture_t fixture;
     open_fixture(&fixture);
-    test_pipeline_t *pipeline = new_pipeline(&fixture.site);
-    pipeline->item.db = 1;
-    queue_command(pipeline, "EVAL \"return redis.call('SWAPDB',1,2)\" 0");
-    assert_replies(&fixture.site, pipeline, "+OK;");
+    client_t client; /* The commands of an unsharded database go to the home group without a route. */
+    client_open(&client, &fixture.site.test.voting.cluster, 1);
+    say(&client, "SELECT 1\r\nSWAPDB 1 2\r\n");
+    assert_heard(&client, "+OK\r\n+OK\r\n");
+    client_close(&client);
     assert_replies(&fixture.site, start_swap(&fixture), "+OK;");
     wait_ms(&fixture.site.test, 3000);
     const cake__swaps_t missed =

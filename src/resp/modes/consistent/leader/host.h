@@ -33,8 +33,8 @@ typedef struct cake__host_run {
     size_t call_count;
 
     size_t diverged_count;                /* The run has diverged with this many calls, unless the number is 0. */
-    bool has_guessed;                     /* Since it diverged, the run has made a call that has a reply. */
     uint64_t cutoff_ns;                   /* A script that has diverged ends at this time. */
+    bool has_guessed;                     /* Since it diverged, the run has made a call that has a reply. */
     bool is_guessing;                     /* The current command only produces a guess, so it may use any key. */
     bool is_killed;                       /* A client has killed the script. */
     struct cake__prediction *predictions; /* The results of the transcript are the best guesses. */
