@@ -126,6 +126,18 @@ static void a_loop_that_pops_needs_few_rounds(void **state)
     close_fixture(&fixture);
 }
 
+/* The transcript alone soon takes almost the whole budget of the loop. */
+static void a_long_script_guesses_on_a_worker(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    shard_led_by(&fixture.site, 2, 2)->runner->loop_budget = 256;
+    move_nodes_apart(&fixture.site);
+    assert_script(&fixture, "R('INCR',own) for i=1,300 do R('GET',far) end return R('INCR',far)", ":1;");
+    assert_int_equal(fixture.rounds, 2);
+    close_fixture(&fixture);
+}
+
 static void a_script_that_never_repeats_its_calls_fails_early(void **state)
 {
     fixture_t fixture;
@@ -691,6 +703,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(independent_calls_share_a_round),
         cmocka_unit_test(a_loop_that_pops_needs_few_rounds),
+        cmocka_unit_test(a_long_script_guesses_on_a_worker),
         cmocka_unit_test(a_script_that_never_repeats_its_calls_fails_early),
         cmocka_unit_test(a_command_moves_only_the_members_that_it_needs),
         cmocka_unit_test(moves_on_the_same_keys_share_their_rounds),

@@ -416,9 +416,17 @@ static void report_calls(cake__runner_t *runner)
         host->report.certain_len = host->calls.len;
     cake__host_report_encode(&host->report, &runner->shard_state.invocation.data);
     const bool is_complete = host->calls.err == 0 && runner->shard_state.invocation.data.err == 0;
-    runner->session.slow_command = 0; /* A guess is not worth a worker. */
+    runner->session.slow_command = 0; /* The first guesses are not worth a worker. */
     txn->err = 0;
     (void)cake__refuse(runner, is_complete ? CAKE__REFUSED_REMOTE : CAKE__REFUSED_FAILED);
+}
+
+/* The first run stays on the loop, because most of its guesses are wrong. A later run spends a part of its budget on
+ * the transcript, so without a worker each round would gain fewer calls than the one before. */
+static bool awaits_worker(const cake__runner_t *runner)
+{
+    return runner->shard_state.host.transcript.len > 0 &&
+           (runner->context.txn.err == CAKE__PAUSED || cake__needs_script_thread(&runner->session));
 }
 
 void cake__host_end_unit(cake__runner_t *runner)
@@ -431,7 +439,7 @@ void cake__host_end_unit(cake__runner_t *runner)
     host->report.has_matched = host->diverged_count == 0 && cake__reader_done(&host->unmatched);
     host->report.has_writes |= cake__runner_has_written(runner) || runner->context.messages.len > 0;
     const bool is_final = cake__runner_has_refused(runner) || host->is_killed ||
-                          (txn->err != 0 ? host->diverged_count == 0 : may_commit(runner));
+                          (txn->err != 0 ? host->diverged_count == 0 || awaits_worker(runner) : may_commit(runner));
     if (!is_final)
         report_calls(runner);
     else if (txn->err == 0 && host->had_copies)
