@@ -138,6 +138,24 @@ static void a_long_script_guesses_on_a_worker(void **state)
     close_fixture(&fixture);
 }
 
+/* The second run guesses that `other` is missing. Without a budget, it would reach the write to `far`. */
+static void a_guess_on_a_worker_has_a_budget(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    assert_script(&fixture, "R('MSET',far,1,other,1) for i=1,5000 do R('RPUSH',own,i) end return 1", ":1;");
+    cake__runner_t *host = shard_led_by(&fixture.site, 2, 2)->runner;
+    host->loop_budget = 64;
+    move_nodes_apart(&fixture.site);
+    test_pipeline_t *pipeline = start_script(
+        &fixture, "if R('GET',far) and not R('GET',other) then R('SORT',own) R('DEL',far) end return R('LLEN',own)");
+    while (pipeline->route == NULL || pipeline->route->hosting.rounds < 2)
+        wait_ms(&fixture.site.test, 1);
+    assert_false(pipeline->route->hosting.report.has_writes);
+    finish(&fixture, pipeline, ":5000;");
+    close_fixture(&fixture);
+}
+
 static void a_script_that_never_repeats_its_calls_fails_early(void **state)
 {
     fixture_t fixture;
@@ -704,6 +722,7 @@ int main(void)
         cmocka_unit_test(independent_calls_share_a_round),
         cmocka_unit_test(a_loop_that_pops_needs_few_rounds),
         cmocka_unit_test(a_long_script_guesses_on_a_worker),
+        cmocka_unit_test(a_guess_on_a_worker_has_a_budget),
         cmocka_unit_test(a_script_that_never_repeats_its_calls_fails_early),
         cmocka_unit_test(a_command_moves_only_the_members_that_it_needs),
         cmocka_unit_test(moves_on_the_same_keys_share_their_rounds),

@@ -5,6 +5,7 @@
 
 #define GUESSED_CALLS       4096u /* A run that has diverged may double its calls, and make this many more. */
 #define GUESSING_MS         20u   /* It may also double its time, and take this much longer. */
+#define GUESSED_BUDGETS     4u    /* On a worker, it may double its work, and use this many budgets of the loop more. */
 #define REPORTED_BUCKETS    32u   /* The planner binds no buckets of such a wide unit. */
 #define BYTES_PER_OPERATION 1024u
 
@@ -118,6 +119,19 @@ static void note_certain_call(cake__host_run_t *host, cake_slice_t call)
     host->has_guessed = *(const uint8_t *)call.data != CAKE__REMOTE_SWAP;
 }
 
+/* The shard serves nobody meanwhile, so a wrong guess must not lead to unlimited work. */
+static void limit_guesses(cake__runner_t *runner)
+{
+    cake_env_t *env = runner->context.store->env;
+    const size_t work = runner->given_budget - runner->direct.budget;
+    cake__host_of(runner)->cutoff_ns =
+        cake__deadline_ns(env, GUESSING_MS) + (cake__now_ns(env) - runner->context.phase.now_ns);
+    if (runner->is_on_worker) {
+        runner->direct.budget = work + GUESSED_BUDGETS * runner->loop_budget;
+        runner->given_budget = work + runner->direct.budget;
+    }
+}
+
 cake_slice_t cake__host_call(cake__runner_t *runner)
 {
     cake__host_run_t *host = cake__host_of(runner);
@@ -136,8 +150,7 @@ cake_slice_t cake__host_call(cake__runner_t *runner)
         } else if (host->diverged_count == 0) {
             host->diverged_count = host->call_count;
             note_certain_call(host, call);
-            host->cutoff_ns = cake__deadline_ns(runner->context.store->env, GUESSING_MS) +
-                              (cake__now_ns(runner->context.store->env) - runner->context.phase.now_ns);
+            limit_guesses(runner);
             index_predictions(runner);
         } else if (!host->has_guessed) {
             note_certain_call(host, call);
@@ -416,7 +429,7 @@ static void report_calls(cake__runner_t *runner)
         host->report.certain_len = host->calls.len;
     cake__host_report_encode(&host->report, &runner->shard_state.invocation.data);
     const bool is_complete = host->calls.err == 0 && runner->shard_state.invocation.data.err == 0;
-    runner->session.slow_command = 0; /* The first guesses are not worth a worker. */
+    runner->session.slow_command = 0; /* The node continues with the calls so far. */
     txn->err = 0;
     (void)cake__refuse(runner, is_complete ? CAKE__REFUSED_REMOTE : CAKE__REFUSED_FAILED);
 }
@@ -425,7 +438,7 @@ static void report_calls(cake__runner_t *runner)
  * the transcript, so without a worker each round would gain fewer calls than the one before. */
 static bool awaits_worker(const cake__runner_t *runner)
 {
-    return runner->shard_state.host.transcript.len > 0 &&
+    return !runner->is_on_worker && runner->shard_state.host.transcript.len > 0 &&
            (runner->context.txn.err == CAKE__PAUSED || cake__needs_script_thread(&runner->session));
 }
 
