@@ -365,6 +365,20 @@ static void a_script_on_a_shard_respects_a_new_fence(void **state)
     }
 }
 
+static void a_rejected_read_of_a_foreign_stream_is_not_empty(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    assert_script(&fixture,
+                  "R('SELECT',1) for _,s in ipairs{'s','t'} do R('XADD',s,'*',1,1) R('XGROUP','CREATE',s,'g',0) end "
+                  "return 1",
+                  ":1;");
+    assert_int_equal(set_fence(&fixture), 5);
+    assert_script(&fixture, "R('GET',near) R('SELECT',1) return R('XREAD','STREAMS','s','t',0,0) and 1",
+                  "-ERR the shard of a stream has rejected ;");
+    test_close(&fixture.site.test);
+}
+
 /* The shards would own the database afterward, and accept writes during its conversion. */
 static void a_prepared_swap_prevents_a_fence(void **state)
 {
@@ -419,6 +433,7 @@ int main(void)
         cmocka_unit_test(a_claim_from_before_a_swap_revives_no_bucket),
         cmocka_unit_test(a_node_of_unknown_version_prevents_a_swap),
         cmocka_unit_test(a_script_on_a_shard_respects_a_new_fence),
+        cmocka_unit_test(a_rejected_read_of_a_foreign_stream_is_not_empty),
         cmocka_unit_test(a_prepared_swap_prevents_a_fence),
         cmocka_unit_test(the_layout_shows_a_swap_before_the_plan_does),
     };
