@@ -2,6 +2,7 @@
  * ctest: no-tsan: the simulated cluster has no threads */
 #include "resp/server/scene_test.h"
 #include "resp/modes/consistent/routes_test.h"
+#include "store/replicas/peers.h"
 
 #define INVALIDATE ">2\r\n$10\r\ninvalidate\r\n"
 
@@ -140,10 +141,38 @@ static void a_function_reaches_all_shards_before_its_reply(void **state)
     test_close(&site.test);
 }
 
+static void count_rejections(const cake_redis_shard_check_t *check, void *count)
+{
+    for (size_t i = 0; i < check->rejection_count; i++)
+        *(uint64_t *)count += check->rejections[i].count;
+}
+
+static void the_check_finds_undeclared_keys_while_a_node_is_old(void **state)
+{
+    site_t site = {0};
+    client_t client;
+    uint64_t count = 0;
+    open_site(&site);
+    cluster_cut_off(&site.test.voting.cluster, 3, true);
+    wait_ms(&site.test, 10000);
+    cake__peer_find(consistent_of(&site, 1)->store, 3)->version = (cake__version_t){.text = "0.4.0"};
+    assert_int_equal(cake_redis_start_shard_check(site.redis[1], 0, 60000), 0);
+    client_open(&client, &site.test.voting.cluster, 1);
+    send_line(&client, "EVAL \"return redis.call('INCR','a')\" 1 a");
+    send_line(&client, "EVAL \"redis.call('INCR','b') return redis.call('INCR','c')\" 1 a");
+    send_line(&client, "SORT list BY weight*");
+    assert_heard(&client, ":1\r\n:1\r\n*0\r\n");
+    assert_int_equal(cake_redis_read_shard_check(site.redis[1], count_rejections, &count), 0);
+    assert_int_equal(count, 2);
+    client_close(&client);
+    test_close(&site.test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_function_reaches_all_shards_before_its_reply),
+        cmocka_unit_test(the_check_finds_undeclared_keys_while_a_node_is_old),
         cmocka_unit_test(clients_with_different_keys_pop_in_the_order_in_which_they_blocked),
         cmocka_unit_test(the_reply_to_a_write_precedes_its_invalidations),
         cmocka_unit_test(a_write_that_waits_does_not_keep_the_cache_outdated),

@@ -47,6 +47,7 @@ typedef struct unit {
     bool is_multi;
     int64_t db;         /* The current command has selected this database. */
     bool is_involved;   /* The current command uses the observed database. */
+    bool is_rejected;   /* The current command would be rejected, so the rest of its script does not count. */
     uint64_t commands;  /* So many commands use that database. Those within scripts do not count. */
     bool has_other_db;  /* The unit uses keys of another database. */
     unsigned slot;      /* The first key is in this slot. The value is CAKE__NO_SLOT before that key. */
@@ -283,11 +284,20 @@ static void use_data(unit_t *unit, const words_t *words, cake__nesting_t nesting
 }
 
 /* While a node is too old for commands across shards, SWAPDB and most commands on several slots are rejected. */
-static const char *find_rejection(const unit_t *unit, const words_t *words, cake__nesting_t nesting)
+static const char *find_rejection(const unit_t *unit, const words_t *words, const words_t *script,
+                                  cake__nesting_t nesting)
 {
     if (!concerns_db(unit, words) || cake__store_may_ask(unit->context->store, CAKE__FEATURE_CROSS_SHARD))
         return NULL;
-    return cake__sharding_rejection(words->command, words->argv, words->argc, nesting);
+    const char *reason = cake__sharding_rejection(words->command, words->argv, words->argc, nesting);
+    if (reason != NULL)
+        return reason;
+    if (has_foreign_pattern(words))
+        return "CROSSSLOT " SORT_PATTERN;
+    const unsigned slot = cake__command_slot(words->command, words->argv, words->argc);
+    const bool is_undeclared = script != NULL && slot != CAKE__NO_SLOT &&
+                               slot != cake__command_slot(script->command, script->argv, script->argc);
+    return is_undeclared ? "CROSSSLOT " UNDECLARED_KEY : NULL;
 }
 
 /* `script` has called the command, unless the pointer is NULL. The example has the first command with keys, and the
@@ -297,11 +307,11 @@ static void examine_command(unit_t *unit, const words_t *words, const words_t *s
     const cake__nesting_t nesting = script != NULL   ? CAKE__IN_SCRIPT
                                     : unit->is_multi ? CAKE__IN_TRANSACTION
                                                      : CAKE__AT_TOP_LEVEL;
-    const char *rejection = find_rejection(unit, words, nesting), *old_reason = unit->reason;
+    const char *rejection = find_rejection(unit, words, script, nesting), *old_reason = unit->reason;
     const bool had_keys = unit->slot != CAKE__NO_SLOT || unit->has_other_db;
     if (rejection != NULL) {
         count_rejection(unit, words, script, rejection);
-        unit->is_involved = true;
+        unit->is_involved = unit->is_rejected = true;
         return;
     }
     use_data(unit, words, nesting);
@@ -328,7 +338,7 @@ static void examine_nested(unit_t *unit, const cake__traced_t *traced, const wor
 static void examine(unit_t *unit, const words_t *words, cake__reader_t *trace)
 {
     const bool is_script = cake__runs_scripts(words->command);
-    unit->is_involved = false;
+    unit->is_involved = unit->is_rejected = false;
     examine_command(unit, words, NULL);
     const int64_t db = unit->db; /* A SELECT within a script ends with that script. */
     cake__traced_t traced;
@@ -340,7 +350,7 @@ static void examine(unit_t *unit, const words_t *words, cake__reader_t *trace)
             *trace = rest;
         if (is_own_entry || !is_script)
             break;
-        if (!traced.is_rejected)
+        if (!traced.is_rejected && !unit->is_rejected)
             examine_nested(unit, &traced, words);
     }
     unit->db = db;
