@@ -161,7 +161,8 @@ cake__object_t *cake__direct_peek(cake__txn_t *txn, cake_slice_t key)
         spend_budget(txn) && (guard == NULL || guard->admits(txn, key)) ? find_stored(txn, key) : NULL;
     if (object == NULL || !cake__direct_is_due(txn, object))
         return object;
-    /* No other unit could delete the expired fields of a copy. */
+    /* A command normally waits while the expired fields of a large hash are deleted in small steps. A temporary copy
+     * from another shard exists only during the command, so that wait would never end. */
     txn->direct->is_overdue = is_overdue(txn, object) && !cake__direct_is_copy(txn->direct, txn->direct->db, key);
     if (txn->direct->is_overdue)
         cake__txn_fail(txn, CAKE__PAUSED);

@@ -126,7 +126,8 @@ static void a_loop_that_pops_needs_few_rounds(void **state)
     close_fixture(&fixture);
 }
 
-/* The transcript alone soon takes almost the whole budget of the loop. */
+/* The script needs more operations than the event loop allows. Its second run must move to a worker thread, and collect
+ * all remaining commands for the other shard there. */
 static void a_long_script_guesses_on_a_worker(void **state)
 {
     fixture_t fixture;
@@ -138,7 +139,8 @@ static void a_long_script_guesses_on_a_worker(void **state)
     close_fixture(&fixture);
 }
 
-/* The second run guesses that `other` is missing. Without a budget, it would reach the write to `far`. */
+/* In its second run, the script gets the wrong guess that the key `other` is missing, and starts a large SORT. The
+ * limit on operations must stop the run there, so that the run never reaches the DEL. */
 static void a_guess_on_a_worker_has_a_budget(void **state)
 {
     fixture_t fixture;

@@ -98,7 +98,7 @@ static void later_commands_of_the_unit_see_the_swap(void **state)
     test_close(&fixture.site.test);
 }
 
-/* With a round for each swap, the script would reach its time limit. */
+/* If each SWAPDB needed its own round trip to the other shards, the script would time out. */
 static void many_swaps_share_a_round(void **state)
 {
     fixture_t fixture;
@@ -295,7 +295,8 @@ static void a_swap_of_unsharded_databases_has_lineages(void **state)
 {
     fixture_t fixture;
     open_fixture(&fixture);
-    client_t client; /* The commands of an unsharded database go to the home group without a route. */
+    /* A client that has selected an unsharded database sends SWAPDB directly to the group that stores that database. */
+    client_t client;
     client_open(&client, &fixture.site.test.voting.cluster, 1);
     say(&client, "SELECT 1\r\nSWAPDB 1 2\r\n");
     assert_heard(&client, "+OK\r\n+OK\r\n");

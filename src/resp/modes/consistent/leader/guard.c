@@ -373,8 +373,8 @@ static bool admit_transfer(cake__resp_call_t *call)
     return false;
 }
 
-/* Only a unit with a host records the lineages. Once any database is sharded, a swap of two unsharded ones needs them
- * too, because their keys may move to the shards later. */
+/* Once any database is sharded, even a SWAPDB of two unsharded databases runs as a transaction across shards. Only that
+ * path records each key's original database, which a rescued shard needs in order to repeat a lost swap. */
 static bool admit_swap(cake__resp_call_t *call, cake__nesting_t nesting)
 {
     cake__runner_t *runner = cake__runner_of(call);

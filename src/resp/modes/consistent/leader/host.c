@@ -3,10 +3,13 @@
 #include "resp/protocol/reply_reader.h"
 #include "store/frontend.h"
 
-#define GUESSED_CALLS       4096u /* A run that has diverged may double its calls, and make this many more. */
-#define GUESSING_MS         20u   /* It may also double its time, and take this much longer. */
-#define GUESSED_BUDGETS     4u    /* On a worker, it may double its work, and use this many budgets of the loop more. */
-#define REPORTED_BUCKETS    32u   /* The planner binds no buckets of such a wide unit. */
+/* A script that lacks a reply from another shard continues with guessed replies. That part of the run may cost as much
+ * as the part before it, plus these allowances. */
+#define GUESSED_CALLS   4096u /* The run may make this many further calls to other shards. */
+#define GUESSING_MS     20u   /* The run may take this much longer. */
+#define GUESSED_BUDGETS 4u    /* A run on a worker thread gets loop_budget times this many further operations. */
+
+#define REPORTED_BUCKETS    32u /* The planner binds no buckets of such a wide unit. */
 #define BYTES_PER_OPERATION 1024u
 
 #define TOO_MANY_CALLS                                                                                                 \
@@ -112,14 +115,16 @@ static bool has_room_for_call(cake__runner_t *runner)
     return cake__direct_spend(txn, 1 + host->call.len / BYTES_PER_OPERATION);
 }
 
-/* SWAPDB has no reply to guess, so the call after a certain swap is certain too. */
+/* Records that the script has made this call without depending on a guessed reply. The script needs no reply from the
+ * other shards for SWAPDB, so the call that follows a SWAPDB does not depend on a guess either. */
 static void note_certain_call(cake__host_run_t *host, cake_slice_t call)
 {
     host->report.certain_len = host->calls.len;
     host->has_guessed = *(const uint8_t *)call.data != CAKE__REMOTE_SWAP;
 }
 
-/* The shard serves nobody meanwhile, so a wrong guess must not lead to unlimited work. */
+/* Limits the time and the operations of the part of a run that uses guessed replies. A wrong guess can lead a script to
+ * an expensive command that it would never really run, and all other clients of the shard would wait for it. */
 static void limit_guesses(cake__runner_t *runner)
 {
     cake_env_t *env = runner->context.store->env;
@@ -429,13 +434,14 @@ static void report_calls(cake__runner_t *runner)
         host->report.certain_len = host->calls.len;
     cake__host_report_encode(&host->report, &runner->shard_state.invocation.data);
     const bool is_complete = host->calls.err == 0 && runner->shard_state.invocation.data.err == 0;
-    runner->session.slow_command = 0; /* The node continues with the calls so far. */
+    runner->session.slow_command = 0; /* The script must not restart on a worker thread before it has the replies. */
     txn->err = 0;
     (void)cake__refuse(runner, is_complete ? CAKE__REFUSED_REMOTE : CAKE__REFUSED_FAILED);
 }
 
-/* The first run stays on the loop, because most of its guesses are wrong. A later run spends a part of its budget on
- * the transcript, so without a worker each round would gain fewer calls than the one before. */
+/* Returns whether a run that has exceeded the limits of the event loop restarts on a worker thread. The first run does
+ * not, because it knows no replies from other shards yet. A later run first repeats the calls whose replies are known.
+ * On the event loop, that repetition would leave less room for new calls in each round. */
 static bool awaits_worker(const cake__runner_t *runner)
 {
     return !runner->is_on_worker && runner->shard_state.host.transcript.len > 0 &&

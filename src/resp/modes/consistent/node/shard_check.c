@@ -47,7 +47,7 @@ typedef struct unit {
     bool is_multi;
     int64_t db;         /* The current command has selected this database. */
     bool is_involved;   /* The current command uses the observed database. */
-    bool is_rejected;   /* The current command would be rejected, so the rest of its script does not count. */
+    bool is_rejected;   /* The current command or script has been counted as rejected, which happens once. */
     uint64_t commands;  /* So many commands use that database. Those within scripts do not count. */
     bool has_other_db;  /* The unit uses keys of another database. */
     unsigned slot;      /* The first key is in this slot. The value is CAKE__NO_SLOT before that key. */
