@@ -91,10 +91,12 @@ static void a_node_votes_only_after_it_has_stored_its_disk_id(void **state)
 {
     test_cluster_t test = {0};
     open_cluster(&test, 1);
+    const uint64_t epoch = cake__configuration(registers_on(&test, 1))->epoch;
     make_disk(&test.voting, 2);
     test.voting.nodes[2].refusing.ops.write = refuse_write;
     add_node(&test, 2);
     wait_ms(&test, 8000);
+    assert_int_equal(cake__configuration(registers_on(&test, 1))->epoch, epoch);
     crash_node(&test, 2);
     test.voting.nodes[2].refusing.ops.write = write_or_refuse;
     restart_node(&test, 2);
