@@ -1,5 +1,6 @@
 """Tests scheduled backups, their retention, and faults of S3-compatible storage."""
 import calendar
+import contextlib
 import os
 import pathlib
 import re
@@ -103,6 +104,19 @@ def test_one_node_makes_each_backup_and_another_takes_over(cluster: Cluster) -> 
     count = len(stored_by(nodes[1]))
     nodes[0].kill()
     wait_for("a backup by node 2", lambda: len(stored_by(nodes[1])) > count)
+
+
+def test_the_first_response_after_a_start_shows_the_schedule(cluster: Cluster) -> None:
+    """The request waits in the queue of the listening socket while the node starts."""
+    node = cluster.add(f"--backup-to={cluster.dir}/backups", YEARLY)
+
+    def read_interval():
+        with contextlib.suppress(ConnectionRefusedError):
+            return metric(node, "interval_seconds")
+    for _ in range(5):
+        node.stop()
+        node.start(wait=False)
+        assert wait_for("the first response", read_interval) == 366 * 24 * 3600
 
 
 def test_a_node_that_cannot_store_backups_passes_its_turn(cluster: Cluster) -> None:

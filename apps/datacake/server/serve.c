@@ -312,8 +312,12 @@ static int start_http(server_t *server)
     tell_address(server, address);
     snprintf(published, sizeof(published), "%s%s", server->certificate == NULL ? "" : "https://", address);
     int err = cake_node_publish(server->node, "http", published, strlen(published)); /* first: whoever asks finds it */
-    if (err == 0) {
+    if (err == 0)
         err = http_start(&options, server->http_socket, &server->http);
+    if (err == 0) {
+        /* No client may see the node as ready before its settings apply. The main loop repeats a failed attempt. */
+        (void)server_apply_settings(server);
+        err = http_accept(server->http, server->http_socket);
         server->http_socket = -1;
     }
     if (err == 0)
@@ -438,8 +442,6 @@ static int serve(server_t *server, const sigset_t *signals)
         status = server_open_settings(server);
     if (status == 0)
         status = start_http(server);
-    if (status == 0)
-        (void)server_apply_settings(server); /* The main loop repeats a failed attempt. */
     if (status != 0)
         atomic_store(&server->log.keeps_errors, false);
     /* The rejection of the node ID can make any step fail. */

@@ -10,7 +10,6 @@
 #include <stdlib.h>
 #include <string.h>
 #include <time.h>
-#include <unistd.h>
 
 /* Without a request, or while one waits for other nodes: by then a proxy has let go of a connection. */
 #define QUIET_MS 1000u
@@ -133,29 +132,12 @@ static void log_failed_start(const http_options_t *options, int error)
              error == EAGAIN ? "; raise the limits on memory (ulimit -d and -v) or threads (ulimit -u)" : "");
 }
 
-static int start_connections(http_t *http, int socket)
-{
-    const http_options_t *given = &http->options;
-    const httpd_options_t options = {.handlers = request_handlers,
-                                     .arg = http,
-                                     .tls = given->certificate,
-                                     .workers = count_workers(given),
-                                     .max_connections = given->max_connections,
-                                     .idle_s = given->idle_s};
-    int err = httpd_start(&options, socket, &http->httpd);
-    if (err == CAKE_EIO)
-        log_failed_start(given, errno);
-    return err;
-}
-
 int http_start(const http_options_t *options, int socket, http_t **out)
 {
     *out = NULL;
     http_t *http = calloc(1, sizeof(*http));
-    if (http == NULL) {
-        close(socket);
+    if (http == NULL)
         return CAKE_ENOMEM;
-    }
     http->options = *options;
     char address[HTTPD_ADDRESS_MAX];
     httpd_address(socket, address);
@@ -174,7 +156,6 @@ int http_start(const http_options_t *options, int socket, http_t **out)
     pthread_cond_init(&http->has_ended, NULL);
     pthread_condattr_destroy(&monotonic);
 
-    bool has_ticks = false;
     http->tokens = *options->tokens;
     http->users = cake_users_retain(options->users);
     http->has_users = options->users != NULL;
@@ -185,19 +166,28 @@ int http_start(const http_options_t *options, int socket, http_t **out)
         log_failed_start(options, thread_error);
         err = CAKE_EINTERNAL;
     }
-    has_ticks = err == 0;
-    if (err == 0)
-        err = start_connections(http, socket);
-    else
-        close(socket);
     if (err == 0) {
         *out = http;
         return 0;
     }
-    if (!has_ticks)
-        http->tick_thread = 0;
+    http->tick_thread = 0;
     http_quiesce(http);
     http_stop(http);
+    return err;
+}
+
+int http_accept(http_t *http, int socket)
+{
+    const http_options_t *given = &http->options;
+    const httpd_options_t options = {.handlers = request_handlers,
+                                     .arg = http,
+                                     .tls = given->certificate,
+                                     .workers = count_workers(given),
+                                     .max_connections = given->max_connections,
+                                     .idle_s = given->idle_s};
+    int err = httpd_start(&options, socket, &http->httpd);
+    if (err == CAKE_EIO)
+        log_failed_start(given, errno);
     return err;
 }
 

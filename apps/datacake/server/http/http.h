@@ -19,8 +19,11 @@ typedef struct http http_t;
     "registers are disabled on this node because its disk was nearly full at startup; free some disk space and "       \
     "restart the node"
 
-/* Takes the socket of httpd_listen over, also after an error. CAKE_ENOMEM, CAKE_EIO, CAKE_EINTERNAL. */
+/* Creates the server for a socket of httpd_listen. Clients wait in the socket's queue until http_accept, so the caller
+ * can apply its settings first. Errors: CAKE_ENOMEM, CAKE_EINTERNAL. */
 int http_start(const http_options_t *options, int socket, http_t **out);
+/* Begins to serve clients. The server owns the socket, also after an error. Errors: CAKE_ENOMEM, CAKE_EIO. */
+int http_accept(http_t *http, int socket);
 
 /* Replaces the tokens that clients have to send. */
 void http_set_tokens(http_t *http, const tokens_t *tokens);
