@@ -116,6 +116,8 @@ def test_a_node_without_slots_lists_no_keys(cluster):
         cluster.add("--redis-db", "0=consistent,sharded", "--redis-cluster", str(port := free_port()))
     client = Client(port)
     wait_for("three primaries", lambda: b"cluster_size:3" in client("CLUSTER", "INFO"))
+    primaries = {ports[0] for _, _, ports in get_map(client)}
+    assert port not in primaries and b"OK" in [Client(primary)("SET", "a", 1) for primary in primaries]
     assert client("DBSIZE") == 0
     assert pipeline(client, ["KEYS", "*"], ["SCAN", 0], ["RANDOMKEY"]) == [[], [b"0", []], None]
 

@@ -7,8 +7,10 @@ sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
 from processes import main, wait_for
 from support.consistent import REDIS
 from support.redis_client import Client
+from support.sharded_database import wait_for_spread
 
-FLAGS = (*REDIS, "--redis-db", "0=consistent,sharded", "--redis-db", "1=consistent", "--redis-events", "KA")
+FLAGS = (*REDIS, "--redis-db", "0=consistent,sharded", "--redis-db", "1=consistent", "--redis-events", "KA",
+         "--redis-script-timeout-ms", "60000")
 ROUNDS = 1000
 # A letter in braces stands for a random key of that type, {K} for any key, and {n} and {m} for small numbers.
 FILLERS = ["SET {s} v{n}", "RPUSH {l} a{n} b{n} {n}", "SADD {t} {n} {m} x{n}", "ZADD {z} {n} {m} {m} x{n}",
@@ -45,14 +47,9 @@ def pipeline(client, commands):
     return [client.read() for _ in commands]
 
 
-def is_spread(node):
-    home, *shards = node.ask("GET", "/cluster/shards").json()["shards"] or [None]
-    return sum(300 < shard["buckets"] < 400 and bool(shard["leader"]) for shard in shards) == 3 and not home["buckets"]
-
-
 def start_cluster(cluster):
     nodes = [cluster.add(*FLAGS) for _ in range(3)]
-    wait_for("the shards", lambda: all(map(is_spread, nodes)))
+    wait_for_spread(nodes)
     return nodes
 
 
@@ -109,7 +106,7 @@ def read_events(listener, publisher):
 def test_random_commands_have_the_results_of_an_unsharded_database(cluster):
     nodes, draws = start_cluster(cluster), Draws(1)
     pairs, listener = [open_clients(node) for node in nodes], Client(nodes[0])
-    assert listener("PSUBSCRIBE", "__keyspace@*")
+    assert listener("PSUBSCRIBE", "__keyspace@*")[0] == b"psubscribe"
     for number in range(ROUNDS):
         sharded, plain = pairs[number % len(pairs)]
         commands = [command for _ in range(6 if number % 10 == 0 else 1) for command in draws.unit()]
@@ -117,10 +114,11 @@ def test_random_commands_have_the_results_of_an_unsharded_database(cluster):
         assert found == expected, ([[word for word in words if word != SCRIPT] for words in commands], found, expected)
     assert dump_database(pairs[0][0]) == dump_database(pairs[0][1])
     found, expected = read_events(listener, pairs[0][0])
+    assert any(expected.values())
     assert found == expected, [(key, found[key], expected[key]) for key in found if found[key] != expected[key]][:1]
 
 
-def test_scripts_cover_databases_and_stay_within_their_limits(cluster):
+def test_scripts_cover_databases_and_fail_as_a_whole(cluster):
     client, plain = open_clients(start_cluster(cluster)[0])
     assert client("EVAL", "for i = 1, 8000 do redis.call('SET', 'k' .. i, i) end return redis.call('DBSIZE')", 0) == 8000
     scan = """local cursor, count = '0', 0
@@ -128,7 +126,8 @@ def test_scripts_cover_databases_and_stay_within_their_limits(cluster):
               until cursor == '0' return {count, #redis.call('KEYS', 'k799*'), #redis.call('RANDOMKEY') > 1}"""
     assert client("EVAL", scan, 0) == [8000, 11, 1]
     error = str(client("EVAL", "for i = 1, 1000000 do redis.call('SET', 'k' .. i, 0) end", 0))
-    assert "nothing was written" in error or "has not run" in error, error  # A slow machine reaches the timeout first.
+    # A slow machine reaches a timeout before the limit on writes. The script must have no effect in either case.
+    assert any(text in error for text in ("nothing was written", "has not run", "may not have run")), error
     assert client("MGET", "k1", "k2", "k3") == [b"1", b"2", b"3"]
     assert plain("EVAL", "redis.call('SELECT', 0) return redis.call('MGET', 'k1', 'k2', 'k3')", 0) == [b"1", b"2", b"3"]
     assert pipeline(client, [("MULTI",), ("MOVE", "k1", 1), ("FLUSHDB",), ("SET", "k2", 0), ("DBSIZE",), ("EXEC",)])[-1] == [
@@ -142,17 +141,20 @@ def test_swapdb_exchanges_a_sharded_and_an_unsharded_database(cluster):
     (client, plain), (other, _), (waiter, _) = map(open_clients, nodes)
     keys = [f"k{number}" for number in range(300)]
     assert client("MSET", *(word for key in keys for word in (key, "old"))) == b"OK"
-    assert plain("MSET", *(word for key in keys[:200] for word in (key, "new"))) == b"OK" and plain("RPUSH", "jobs", "a")
+    assert plain("MSET", *(word for key in keys[:200] for word in (key, "new"))) == b"OK"
+    assert plain("RPUSH", "jobs", "a") == 1
     assert other("WATCH", "k1") == b"OK"
     waiter.send("BLPOP", "jobs", 0)
     waiter.file.flush()
+    observer = Client(nodes[2])
+    wait_for("the blocked client", lambda: b"blocked_clients:1" in observer("INFO", "clients"))
     assert plain("SWAPDB", 0, 1) == b"OK" and waiter.read() == [b"jobs", b"a"]
     assert pipeline(other, [("MULTI",), ("DEL", "k1"), ("EXEC",)])[-1] is None
     assert pipeline(other, [("GET", "k2"), ("SWAPDB", 1, 0), ("GET", "k2"), ("DBSIZE",)]) == [b"new", b"OK", b"old", 300]
     assert pipeline(client, [("MULTI",), ("GET", "k3"), ("SWAPDB", 0, 1), ("GET", "k3"), ("DBSIZE",), ("EXEC",)])[-1] == [
         b"old", b"OK", b"new", 200]
     assert "out of range" in str(client("SWAPDB", 0, 16)) and "invalid first" in str(client("SWAPDB", "a", 0))
-    wait_for("the moves", lambda: is_spread(nodes[0]))
+    wait_for_spread(nodes)
     assert client("MGET", *keys) == [b"new"] * 200 + [None] * 100 and plain("MGET", *keys) == [b"old"] * 300
 
 

@@ -315,7 +315,7 @@ static int start_http(server_t *server)
     if (err == 0)
         err = http_start(&options, server->http_socket, &server->http);
     if (err == 0) {
-        /* No client may see the node as ready before its settings apply. The main loop repeats a failed attempt. */
+        /* The node must not report readiness before its settings apply. The main loop repeats a failed attempt. */
         (void)server_apply_settings(server);
         err = http_accept(server->http, server->http_socket);
         server->http_socket = -1;

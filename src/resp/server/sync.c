@@ -250,6 +250,10 @@ static const char *explain_failure(int err)
     switch (err) {
     case CAKE_ENOTENOUGHNODES:
         return "the consistent databases or one of their shards have no leader, or a new one; try again";
+    case CAKE_ETIMEDOUT:
+        return "a leader has not provided its snapshot in time, for example because of a running backup; try again";
+    case CAKE_EIO:
+        return "a leader cannot write or read its snapshot; run datacake doctor";
     case CAKE_ECONFLICT:
         return "a newer snapshot has replaced the one that was being sent; try again";
     case CAKE_EVERSION:

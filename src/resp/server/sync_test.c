@@ -299,7 +299,8 @@ static void a_shard_that_takes_no_snapshot_fails_the_download(void **state)
     replica->snapshot_ns = CAKE_NEVER; /* The replica behaves as if its snapshot had failed. */
     request_file(&site, &client, 1);
     await_bytes(&client, 1);
-    assert_memory_equal(client.in.data, "-ERR cannot copy", strlen("-ERR cannot copy"));
+    static const char error[] = "-ERR cannot copy a snapshot from the leader: a leader cannot write";
+    assert_memory_equal(client.in.data, error, sizeof error - 1);
     client_close(&client);
     replica->snapshot_ns = 0;
     request_file(&site, &client, 1);

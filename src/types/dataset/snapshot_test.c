@@ -115,7 +115,7 @@ static void a_version_that_no_key_can_store_is_refused(void **state)
     cake__dataset_free(dataset);
 }
 
-/* The name announces 65,536 bytes. */
+/* The name of the staged record encodes the string's final length, 65,536 bytes. */
 static void a_staged_string_is_never_copied(void **state)
 {
     static const uint8_t piece[4096] = {1, 2, 3};

@@ -746,8 +746,8 @@ static bool serve_from_owner(const stream_read_t *read, size_t index, const cake
         call->txn->direct->guard->call_owner(call->txn, stream->key, args, argc, call->reply.version);
     const cake_slice_t header = cake__slice_str(call->reply.version == 2 ? "*1\r\n" : "%1\r\n");
     if (cake__slice_has_prefix(reply, cake__slice_str("-")))
-        cake__txn_refuse(call->txn, "the shard of a stream has rejected the read, because the rights of the user or "
-                                    "the mode of the database are changing; nothing was written. Try again");
+        cake__txn_refuse(call->txn, "the shard of a stream has rejected the read, because the rights of the user are "
+                                    "changing; nothing was written. Try again");
     if (!cake__slice_has_prefix(reply, header))
         return false;
     cake__put_bytes(call->reply.out, (const uint8_t *)reply.data + header.len, reply.len - header.len);

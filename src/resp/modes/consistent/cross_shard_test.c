@@ -1,5 +1,6 @@
 /* These tests run commands and scripts across three shards, and interfere between their rounds. Node 1 has the client,
- * and the shard of node 2 is the host. tests/redis/cross_shard_test.py compares the results of all commands. */
+ * and the shard of node 2 is the host. tests/redis/cross_shard_test.py compares random commands with an unsharded
+ * database. */
 #include "group/replica.h"
 #include "node/features.h"
 #include "resp/acl/users.h"
@@ -11,8 +12,8 @@
 typedef struct {
     site_t site;
     test_key_t own, far, other; /* The first key is on the host, and the others are on the shard of node 3. */
-    unsigned rounds;            /* The latest pipeline has needed so many rounds, and a transcript of this size. */
-    size_t transcript_len;
+    unsigned rounds;            /* The latest pipeline has needed this many rounds. */
+    size_t transcript_len;      /* This is the size of its largest transcript. */
     unsigned wasted_prepares;
 } fixture_t;
 
@@ -241,6 +242,28 @@ static void a_user_needs_no_right_to_the_steps_of_a_command(void **state)
     close_fixture(&fixture);
 }
 
+/* Only node 3 has loaded a users file that denies the stream `far`. */
+static void a_rejected_read_of_a_foreign_stream_is_not_empty(void **state)
+{
+    fixture_t fixture;
+    char hash[CAKE_PASSWORD_HASH_MAX], text[256], message[CAKE_USERS_MESSAGE_MAX];
+    assert_int_equal(cake_password_hash(S("secret"), (const uint8_t *)"0123456789abcdef", hash), 0);
+    open_fixture(&fixture);
+    assert_script(&fixture, "R('XADD',own,'*',1,1) R('XADD',far,'*',1,1) return 1", ":1;");
+    for (int id = 1; id <= NODES; id++) {
+        cake_users_t *users;
+        (void)snprintf(text, sizeof text, "app %s read write %s", hash, id == 3 ? "prefix=z" : "");
+        assert_int_equal(cake_users_parse(S(text), NULL, &users, message), 0);
+        assert_int_equal(cake_redis_set_users(fixture.site.redis[id], users), 0);
+        cake_users_release(users);
+    }
+    test_pipeline_t *pipeline = new_pipeline(&fixture.site);
+    pipeline->item.user = S("app");
+    queue_script(&fixture, pipeline, "return #R('XREAD','STREAMS',own,far,0,0)");
+    assert_replies(&fixture.site, pipeline, "-ERR the shard of a stream has rejected ;");
+    close_fixture(&fixture);
+}
+
 static void a_check_that_has_succeeded_is_guessed_to_succeed_again(void **state)
 {
     static const char script[] = "if R('EXISTS',KEYS[1],far)==2 then return R('INCR',other) end return R('GET',own)";
@@ -286,7 +309,8 @@ static uint64_t count_entries(const fixture_t *fixture)
            shard_led_by(&fixture->site, 3, 3)->executor.group->replica->applied;
 }
 
-/* The transactions follow each other with this pause. The shard that prepares gets the message. */
+/* Runs transactions that are pause_ms apart, and expects about `each` log entries per transaction. If `publishes` is
+ * set, each transaction publishes a message on the shard that prepares. */
 static void check_entries(uint64_t pause_ms, bool publishes, uint64_t each)
 {
     enum { COUNT = 50 };
@@ -432,7 +456,8 @@ static void scripts_with_opposite_orders_all_finish(void **state)
     close_fixture(&fixture);
 }
 
-/* The first pipeline has an unknown script, and the second one a script that has roamed. */
+/* The node does not know the script in the first pipeline. In the second pipeline, the node knows that the script uses
+ * undeclared keys. */
 static void a_pipeline_orders_undeclared_keys(void **state)
 {
     fixture_t fixture;
@@ -524,7 +549,7 @@ static void woken_clients_keep_their_order(void **state)
 
 /* ---- Locks ------------------------------------------------------------------------------------------------------- */
 
-/* The write never commits. */
+/* Locks the key for `ms` milliseconds with a prepared write that never commits. */
 static void lock_key(fixture_t *fixture, int id, test_key_t key, uint64_t ms)
 {
     char command[64];
@@ -539,7 +564,10 @@ static void a_listing_in_a_script_waits_for_the_locks_of_its_host(void **state)
     fixture_t fixture;
     open_fixture(&fixture);
     lock_key(&fixture, 2, key_on(&fixture.site, 2, 9), 500);
-    assert_script(&fixture, "R('INCR',own) R('INCR',far) return R('DBSIZE')", ":2;");
+    test_pipeline_t *pipeline = start_script(&fixture, "R('INCR',own) R('INCR',far) return R('DBSIZE')");
+    wait_ms(&fixture.site.test, 300);
+    assert_false(pipeline->is_done);
+    finish(&fixture, pipeline, ":2;");
     close_fixture(&fixture);
 }
 
@@ -576,7 +604,7 @@ static void all_shards_use_the_same_time(void **state)
     close_fixture(&fixture);
 }
 
-static void a_delay_does_not_divide_the_time(void **state)
+static void a_delay_does_not_change_the_shared_time(void **state)
 {
     fixture_t fixture;
     open_fixture(&fixture);
@@ -691,7 +719,7 @@ static void a_script_that_alternates_between_keys_needs_little_memory(void **sta
     close_fixture(&fixture);
 }
 
-static void an_older_node_and_the_cluster_port_keep_the_error(void **state)
+static void an_older_node_and_the_cluster_port_still_reply_crossslot(void **state)
 {
     static const char error[] = "-CROSSSLOT a script or SORT has used a k;";
     fixture_t fixture;
@@ -730,6 +758,7 @@ int main(void)
         cmocka_unit_test(moves_on_the_same_keys_share_their_rounds),
         cmocka_unit_test(a_move_to_another_type_changes_nothing),
         cmocka_unit_test(a_user_needs_no_right_to_the_steps_of_a_command),
+        cmocka_unit_test(a_rejected_read_of_a_foreign_stream_is_not_empty),
         cmocka_unit_test(a_check_that_has_succeeded_is_guessed_to_succeed_again),
         cmocka_unit_test(a_script_that_stops_after_a_guess_is_not_prepared),
         cmocka_unit_test(the_end_of_a_transaction_shares_the_entries_of_the_next_one),
@@ -749,14 +778,14 @@ int main(void)
         cmocka_unit_test(a_listing_in_a_script_waits_for_the_locks_of_its_host),
         cmocka_unit_test(a_lock_that_stays_is_not_blamed_on_the_script),
         cmocka_unit_test(all_shards_use_the_same_time),
-        cmocka_unit_test(a_delay_does_not_divide_the_time),
+        cmocka_unit_test(a_delay_does_not_change_the_shared_time),
         cmocka_unit_test(a_clock_that_is_ahead_does_not_fail_a_script),
         cmocka_unit_test(a_shard_refuses_a_time_before_an_expiry_and_ignores_a_wrong_clock),
         cmocka_unit_test(expiries_refuse_no_other_keys_and_none_is_forgotten),
         cmocka_unit_test(a_full_shard_rejects_the_whole_script),
         cmocka_unit_test(a_script_can_be_killed_between_its_rounds),
         cmocka_unit_test(a_script_that_alternates_between_keys_needs_little_memory),
-        cmocka_unit_test(an_older_node_and_the_cluster_port_keep_the_error),
+        cmocka_unit_test(an_older_node_and_the_cluster_port_still_reply_crossslot),
         cmocka_unit_test(a_node_that_is_down_with_an_unknown_version_causes_no_error),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));

@@ -115,7 +115,7 @@ static void a_write_that_waits_does_not_keep_the_cache_outdated(void **state)
     test_close(&site.test);
 }
 
-/* The client of the unsharded database would not need a route for any other command. */
+/* FUNCTION LOAD must reach all shards, even if the client has selected an unsharded database. */
 static void a_function_reaches_all_shards_before_its_reply(void **state)
 {
     site_t site = {.is_sharded = true, .has_second_db = true};
@@ -149,7 +149,7 @@ static void count_rejections(const cake_redis_shard_check_t *check, void *count)
 
 static void the_check_finds_undeclared_keys_while_a_node_is_old(void **state)
 {
-    site_t site = {0};
+    site_t site = {.has_second_db = true};
     client_t client;
     uint64_t count = 0;
     open_site(&site);
@@ -161,9 +161,13 @@ static void the_check_finds_undeclared_keys_while_a_node_is_old(void **state)
     send_line(&client, "EVAL \"return redis.call('INCR','a')\" 1 a");
     send_line(&client, "EVAL \"redis.call('INCR','b') return redis.call('INCR','c')\" 1 a");
     send_line(&client, "SORT list BY weight*");
-    assert_heard(&client, ":1\r\n:1\r\n*0\r\n");
+    send_line(&client, "EVAL \"redis.call('SELECT',1) return redis.call('INCR','a')\" 1 a");
+    send_line(&client, "EVAL \"redis.call('SELECT',1) return redis.call('INCR','a')\" 0");
+    send_line(&client, "SELECT 1");
+    send_line(&client, "EVAL \"redis.call('SELECT',0) return redis.call('INCR','a')\" 1 a");
+    assert_heard(&client, ":1\r\n:1\r\n*0\r\n:1\r\n:2\r\n+OK\r\n:2\r\n");
     assert_int_equal(cake_redis_read_shard_check(site.redis[1], count_rejections, &count), 0);
-    assert_int_equal(count, 2);
+    assert_int_equal(count, 4);
     client_close(&client);
     test_close(&site.test);
 }

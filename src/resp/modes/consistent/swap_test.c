@@ -69,7 +69,7 @@ static test_pipeline_t *start_swap(const fixture_t *fixture)
     return pipeline;
 }
 
-static void the_buckets_return_to_their_places_after_a_swap(void **state)
+static void the_buckets_return_to_their_shards_after_a_swap(void **state)
 {
     fixture_t fixture;
     open_fixture(&fixture);
@@ -104,7 +104,10 @@ static void many_swaps_share_a_round(void **state)
     fixture_t fixture;
     open_fixture(&fixture);
     move_nodes_apart(&fixture.site);
-    assert_script(&fixture, "for i=1,1001 do R('SWAPDB',0,1) end return 1", ":1;");
+    test_pipeline_t *pipeline = start_script(&fixture, "for i=1,1001 do R('SWAPDB',0,1) end return 1");
+    for (; !pipeline->is_done; wait_ms(&fixture.site.test, 1))
+        assert_true(pipeline->route == NULL || pipeline->route->hosting.rounds <= 8);
+    assert_replies(&fixture.site, pipeline, ":1;");
     assert_values(&fixture, "*2*2$1c$1d*2$1a$1b;");
     test_close(&fixture.site.test);
 }
@@ -120,7 +123,8 @@ static void a_failed_swap_changes_nothing(void **state)
     test_close(&fixture.site.test);
 }
 
-/* Otherwise, a watch with a version of the former owner could miss the swap. The node has an old version of node 3. */
+/* Swapped keys need a version above that of every shard, or WATCH could miss the swap. Node 1 knows only an outdated
+ * data version of node 3's shard. */
 static void swapped_keys_are_newer_than_all_shards_were(void **state)
 {
     fixture_t fixture;
@@ -289,8 +293,8 @@ static void the_lineages_reveal_any_series_of_swaps(void **state)
     cake__bucket_maps_free(&newest);
 }
 
-/* A home group that is rescued from a replica without either swap must not take its keys of database 1 for those that
- * the shards have in database 0. */
+/* If the home group is rescued from a replica that has missed both swaps, it must not confuse its keys of database 1
+ * with the shards' keys of database 0. */
 static void a_swap_of_unsharded_databases_has_lineages(void **state)
 {
     fixture_t fixture;
@@ -356,7 +360,9 @@ static uint64_t set_fence(fixture_t *fixture)
 static void a_script_on_a_shard_respects_a_new_fence(void **state)
 {
     static const char *const scripts[] = {"R('GET',near) return R('SWAPDB',0,1)",
-                                          "R('GET',near) return R('SWAPDB',1,0)", "return R('COPY',near,'new','DB',1)"};
+                                          "R('GET',near) return R('SWAPDB',1,0)", "return R('COPY',near,'new','DB',1)",
+                                          "R('GET',near) R('SELECT',1) return R('DEL',near,far)",
+                                          "R('GET',near) R('SELECT',1) return R('SUNION','s','t')"};
     for (size_t i = 0; i < CAKE_COUNT_OF(scripts); i++) {
         fixture_t fixture;
         open_fixture(&fixture);
@@ -366,21 +372,22 @@ static void a_script_on_a_shard_respects_a_new_fence(void **state)
     }
 }
 
-static void a_rejected_read_of_a_foreign_stream_is_not_empty(void **state)
+static void a_flush_that_one_shard_rejects_deletes_nothing(void **state)
 {
-    fixture_t fixture;
-    open_fixture(&fixture);
-    assert_script(&fixture,
-                  "R('SELECT',1) for _,s in ipairs{'s','t'} do R('XADD',s,'*',1,1) R('XGROUP','CREATE',s,'g',0) end "
-                  "return 1",
-                  ":1;");
-    assert_int_equal(set_fence(&fixture), 5);
-    assert_script(&fixture, "R('GET',near) R('SELECT',1) return R('XREAD','STREAMS','s','t',0,0) and 1",
-                  "-ERR the shard of a stream has rejected ;");
-    test_close(&fixture.site.test);
+    static const char *const scripts[] = {"R('GET',near) R('SELECT',1) return R('FLUSHDB')",
+                                          "R('GET',near) return R('FLUSHALL')"};
+    for (size_t i = 0; i < CAKE_COUNT_OF(scripts); i++) {
+        fixture_t fixture;
+        open_fixture(&fixture);
+        assert_int_equal(set_fence(&fixture), 5);
+        assert_script(&fixture, scripts[i], "-ERR a shard has rejected the flush, for;");
+        assert_script(&fixture, "return R('EXISTS',near,far)", ":2;");
+        test_close(&fixture.site.test);
+    }
 }
 
-/* The shards would own the database afterward, and accept writes during its conversion. */
+/* A fence must fail while a swap is prepared. Otherwise the shards would own the database after the swap, and accept
+ * writes during its conversion. */
 static void a_prepared_swap_prevents_a_fence(void **state)
 {
     fixture_t fixture;
@@ -418,7 +425,7 @@ static void the_layout_shows_a_swap_before_the_plan_does(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(the_buckets_return_to_their_places_after_a_swap),
+        cmocka_unit_test(the_buckets_return_to_their_shards_after_a_swap),
         cmocka_unit_test(later_commands_of_the_unit_see_the_swap),
         cmocka_unit_test(many_swaps_share_a_round),
         cmocka_unit_test(a_failed_swap_changes_nothing),
@@ -434,7 +441,7 @@ int main(void)
         cmocka_unit_test(a_claim_from_before_a_swap_revives_no_bucket),
         cmocka_unit_test(a_node_of_unknown_version_prevents_a_swap),
         cmocka_unit_test(a_script_on_a_shard_respects_a_new_fence),
-        cmocka_unit_test(a_rejected_read_of_a_foreign_stream_is_not_empty),
+        cmocka_unit_test(a_flush_that_one_shard_rejects_deletes_nothing),
         cmocka_unit_test(a_prepared_swap_prevents_a_fence),
         cmocka_unit_test(the_layout_shows_a_swap_before_the_plan_does),
     };

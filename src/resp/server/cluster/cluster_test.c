@@ -423,7 +423,7 @@ static void a_shard_with_all_slots_keeps_its_id(void **state)
     close_with_client(&site, &client);
 }
 
-static void cluster_replicas_agrees_with_cluster_shards(void **state)
+static void cluster_replicas_lists_replicas_only_for_supported_clients(void **state)
 {
     site_t site;
     client_t client;
@@ -539,7 +539,7 @@ int main(void)
         cmocka_unit_test(a_failed_replica_stays_until_an_operator_removes_it),
         cmocka_unit_test(a_closed_port_is_failed_until_its_node_restarts_without_it),
         cmocka_unit_test(a_shard_with_all_slots_keeps_its_id),
-        cmocka_unit_test(cluster_replicas_agrees_with_cluster_shards),
+        cmocka_unit_test(cluster_replicas_lists_replicas_only_for_supported_clients),
         cmocka_unit_test(slot_stats_orders_the_slots_by_their_keys),
         cmocka_unit_test(slot_stats_of_the_primaries_cover_each_slot_once),
         cmocka_unit_test(one_primary_delivers_each_keyspace_event),

@@ -154,7 +154,7 @@ static void full_shards_receive_nothing_while_a_lighter_shard_is_busy(void **sta
 
 /* ---- Traffic ----------------------------------------------------------------------------------------------------- */
 
-/* The first buckets of these five shards all belong to the same shard. */
+/* Creates five shards with consecutive ranges of buckets, so the hot buckets all start on the first shard. */
 static void open_layout(layout_t *layout)
 {
     *layout = (layout_t){.sampler.report.alloc = &cake__libc_alloc};
@@ -261,7 +261,7 @@ static void random_keys_cause_no_moves(void **state)
     }
 }
 
-/* Each pair has enough samples, but only a small part of the units of the journal. */
+/* One bucket is used with many others. Each pair has enough samples, but too small a share of that bucket's units. */
 static void a_key_binds_none_of_many_partners(void **state)
 {
     layout_t layout;
@@ -297,6 +297,7 @@ static void an_idle_group_stays_scattered(void **state)
     (void)run_clients(&layout, (clients_t){.jobs = 500}, 10);
     layout.plan.sharded_dbs = 1;
     assert_int_equal(run_clients(&layout, (clients_t){0}, 100), 0);
+    assert_true(count_queue_shards(&layout) > 1);
     close_layout(&layout);
 }
 
@@ -471,6 +472,8 @@ static void malformed_reports_are_ignored(void **state)
     for (size_t i = 0; i < CAKE_COUNT_OF(reports); i++)
         cake__traffic_add(&traffic, &cake__libc_alloc, cake__slice(reports[i], sizeof reports[i]));
     assert_null(cake__traffic_usage(traffic, 0));
+    cake__traffic_add(&traffic, &cake__libc_alloc, cake__slice((const uint8_t[]){8, 0, 1, 0, 0}, 5));
+    assert_non_null(cake__traffic_usage(traffic, 0));
     cake__traffic_free(&traffic);
 }
 

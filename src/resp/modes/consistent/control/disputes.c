@@ -172,6 +172,11 @@ static void on_dumped(int err, const cake__shard_verdict_t *verdict, void *arg)
         return;
     }
     (void)cake__reply_take_number(&reader);
+    cake__reader_t first = reader;
+    if (cake__get_u8(&first) == '-') { /* A rejected DUMP does not show that the key is gone. */
+        end_key(arg, describe_error(CAKE_EBUSY));
+        return;
+    }
     const cake_slice_t dump = cake__reply_take_bulk(&reader);
     const int64_t expiry_ms = cake__reply_take_number(&reader);
     if (reader.err != 0 || dump.data == NULL) /* The key may have expired. */

@@ -88,20 +88,28 @@ void cake__fence_swap(cake__runner_t *runner, const cake__item_t *item)
         store_fence(runner, item->db, desired);
 }
 
+static uint64_t presented_fence(const cake__runner_t *runner)
+{
+    return runner->session.conversion & ~CAKE__CONVERSION_BIT;
+}
+
+bool cake__fence_is_open(const cake__runner_t *runner, unsigned db)
+{
+    return runner->fences[db] == presented_fence(runner) && (runner->context.held_dbs >> db & 1) == 0;
+}
+
 bool cake__fence_admit(cake__resp_call_t *call, unsigned db)
 {
     const cake__runner_t *runner = cake__runner_of(call);
-    const uint64_t presented = runner->session.conversion & ~CAKE__CONVERSION_BIT;
     const uint32_t held_dbs = runner->context.held_dbs;
     /* A database that has left the mode keeps its fence, but has no keys that FLUSHALL could delete. */
     for (unsigned other = 0; call->command->role == ROLE_FLUSHALL && other < CAKE_REDIS_DBS_MAX; other++) {
         if (((runner->context.fenced_dbs | held_dbs) >> other & 1) != 0 && runner->context.dbs[other].exists)
             db = other;
     }
-    const bool is_open = runner->fences[db] == presented && (held_dbs >> db & 1) == 0;
-    if (is_open || !cake__needs_data(call->command) || call->command->role == ROLE_FUNCTION)
+    if (cake__fence_is_open(runner, db) || !cake__needs_data(call->command) || call->command->role == ROLE_FUNCTION)
         return true;
-    if (cake__is_load_fence(presented))
+    if (cake__is_load_fence(presented_fence(runner)))
         cake__reply_error(&call->reply, "LOADING another run of datacake restore has taken over database %u", db);
     else if (cake__is_load_fence(runner->fences[db]))
         cake__reply_error(&call->reply, "LOADING database %u " CAKE__NOT_LOADED, db);

@@ -100,7 +100,8 @@ static void apply_write(cake__runner_t *runner, const cake__remote_call_t *call,
 
 /* ---- Commands ---------------------------------------------------------------------------------------------------- */
 
-/* Returns whether the command may write or publish. The user needs no right to a step, but only to its command. */
+/* Returns whether the command may write or publish. The user needs no right to a step, but only to its command. If one
+ * shard rejects a flush, the whole unit fails, because the other shards would otherwise commit their flushes. */
 static bool run_command(cake__runner_t *runner, const cake__remote_call_t *remote, cake__buf_t *reply)
 {
     cake__session_t *session = &runner->session;
@@ -123,6 +124,9 @@ static bool run_command(cake__runner_t *runner, const cake__remote_call_t *remot
         cake__txn_refuse(call.txn, "the leader of a shard does not know a command; nothing was written");
     else if (is_step || cake__command_admit(&call))
         call.command->run(&call);
+    else if (call.command->spread == SPREAD_FLUSH)
+        cake__txn_refuse(call.txn, "a shard has rejected the flush, for example because a database is changing its "
+                                   "mode or is being restored; nothing was written");
     cake__listing_drop(&session->caller.listing);
     cake__txn_release(call.txn);
     return call.command != NULL && cake__may_write(call.command);
@@ -137,14 +141,14 @@ static void run_on_database(cake__runner_t *runner, const cake__remote_call_t *c
     cake__buf_free(&reply);
 }
 
-/* A command checks the fences itself. The host has checked those of the other calls, but a shard receives a new fence
- * only with the next catalog. */
+/* A whole command checks the fences when it is admitted, and this function checks them for the other calls. The host's
+ * own check is not enough, because a shard receives a new fence only with the next catalog. */
 static bool is_fenced(const cake__runner_t *runner, const cake__remote_call_t *call)
 {
-    const uint64_t presented = runner->session.conversion & ~CAKE__CONVERSION_BIT;
     if (call->kind == CAKE__REMOTE_SWAP)
         return (runner->fences[call->db] | runner->fences[cake__swapped_db(call)]) != 0;
-    return call->kind == CAKE__REMOTE_WRITE && runner->fences[call->db] != presented;
+    return (call->kind == CAKE__REMOTE_WRITE || call->kind == CAKE__REMOTE_STEP || call->kind == CAKE__REMOTE_COPY) &&
+           !cake__fence_is_open(runner, call->db);
 }
 
 /* Returns whether the host counts the call as a write, and thus never accepts its result from a probe. */

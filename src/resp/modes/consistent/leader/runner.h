@@ -214,6 +214,8 @@ void cake__fence_swap(cake__runner_t *runner, const cake__item_t *item);
  * fencing token (datacake/redis.h). Returns false after an error reply if the command lacks that token, or if it
  * reaches into another database that still awaits its conversion. */
 bool cake__fence_admit(cake__resp_call_t *call, unsigned db);
+/* Returns whether the current item may use the keys of the database, by the same rule. */
+bool cake__fence_is_open(const cake__runner_t *runner, unsigned db);
 
 /* history.c */
 /* Sets runner->first_version, and starts the history if it is new. Returns false if there is no memory. */

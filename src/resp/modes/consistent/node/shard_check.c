@@ -46,6 +46,7 @@ typedef struct unit {
     check_t *check;
     bool is_multi;
     int64_t db;         /* The current command has selected this database. */
+    int64_t script_db;  /* The current script has begun in this database. */
     bool is_involved;   /* The current command uses the observed database. */
     bool is_rejected;   /* The current command or script has been counted as rejected, which happens once. */
     uint64_t commands;  /* So many commands use that database. Those within scripts do not count. */
@@ -283,11 +284,27 @@ static void use_data(unit_t *unit, const words_t *words, cake__nesting_t nesting
         note_reason(unit, ALL_SHARDS, true);
 }
 
+/* Returns whether a script has entered or left the observed database with SELECT, and now uses a key. A script that
+ * declares no key is not bound to a shard, so it may leave. */
+static bool changes_shard(const unit_t *unit, const words_t *words, const words_t *script)
+{
+    if (script == NULL || unit->db == unit->script_db ||
+        cake__command_slot(words->command, words->argv, words->argc) == CAKE__NO_SLOT)
+        return false;
+    return unit->db == unit->check->db ||
+           (unit->script_db == unit->check->db &&
+            cake__command_slot(script->command, script->argv, script->argc) != CAKE__NO_SLOT);
+}
+
 /* While a node is too old for commands across shards, SWAPDB and most commands on several slots are rejected. */
 static const char *find_rejection(const unit_t *unit, const words_t *words, const words_t *script,
                                   cake__nesting_t nesting)
 {
-    if (!concerns_db(unit, words) || cake__store_may_ask(unit->context->store, CAKE__FEATURE_CROSS_SHARD))
+    if (cake__store_may_ask(unit->context->store, CAKE__FEATURE_CROSS_SHARD))
+        return NULL;
+    if (changes_shard(unit, words, script))
+        return "CROSSSLOT " SEVERAL_DBS;
+    if (!concerns_db(unit, words))
         return NULL;
     const char *reason = cake__sharding_rejection(words->command, words->argv, words->argc, nesting);
     if (reason != NULL)
@@ -340,7 +357,7 @@ static void examine(unit_t *unit, const words_t *words, cake__reader_t *trace)
     const bool is_script = cake__runs_scripts(words->command);
     unit->is_involved = unit->is_rejected = false;
     examine_command(unit, words, NULL);
-    const int64_t db = unit->db; /* A SELECT within a script ends with that script. */
+    unit->script_db = unit->db;
     cake__traced_t traced;
     for (cake__reader_t rest = *trace; cake__trace_next(unit->context, &rest, &traced);) {
         if (traced.slot == NULL)
@@ -353,7 +370,7 @@ static void examine(unit_t *unit, const words_t *words, cake__reader_t *trace)
         if (!traced.is_rejected && !unit->is_rejected)
             examine_nested(unit, &traced, words);
     }
-    unit->db = db;
+    unit->db = unit->script_db; /* A SELECT within a script ends with that script. */
     unit->commands += unit->is_involved;
 }
 

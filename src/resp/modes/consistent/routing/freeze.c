@@ -170,7 +170,7 @@ static void end_failed_attempt(cake__freeze_t *freeze)
     if (err == CAKE_ECANCELED || err == CAKE_ENOMEM || err == CAKE_EINVAL) {
         freeze->done(err, freeze->arg);
     } else if (cake__now_ns(env_of(freeze)) >= freeze->give_up_ns) {
-        freeze->done(CAKE_ENOTENOUGHNODES, freeze->arg);
+        freeze->done(err == CAKE_ETIMEDOUT || err == CAKE_EIO ? err : CAKE_ENOTENOUGHNODES, freeze->arg);
     } else {
         freeze->err = 0;
         freeze->phase = CAKE__FREEZE_STARTING;

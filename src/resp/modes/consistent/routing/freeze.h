@@ -49,7 +49,8 @@ typedef struct cake__freeze {
     cake_timer_t timer;
 } cake__freeze_t;
 
-/* `done` receives 0, CAKE_ECANCELED, CAKE_ENOMEM, CAKE_EINVAL if a group is split, or CAKE_ENOTENOUGHNODES. */
+/* `done` receives 0, CAKE_ECANCELED, CAKE_ENOMEM, CAKE_EINVAL if a group is split, CAKE_ETIMEDOUT if a leader has not
+ * taken its snapshot in time, CAKE_EIO if a leader cannot write it, or CAKE_ENOTENOUGHNODES. */
 void cake__freeze_start(cake__freeze_t *freeze);
 /* Renews the holds of the shards from this index on, if that is due. Returns whether `done` will be called. */
 bool cake__freeze_renew(cake__freeze_t *freeze, size_t first);
