@@ -159,6 +159,27 @@ static void a_guess_on_a_worker_has_a_budget(void **state)
     close_fixture(&fixture);
 }
 
+/* While the shard of `far` has no leader, the node withholds the guessed calls from it. */
+static void guesses_resume_when_a_shard_has_a_leader_again(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    const cake_group_t *group = shard_led_by(&fixture.site, 3, 1)->executor.group;
+    cluster_cut_off(&fixture.site.test.voting.cluster, 3, true);
+    while (cake__feed_state(group).has_path)
+        wait_ms(&fixture.site.test, 1);
+    test_pipeline_t *pipeline = start_script(&fixture, "for i=1,300 do R('GET',far) end return R('INCR',own)");
+    unsigned rounds = 0;
+    for (; !pipeline->is_done; wait_ms(&fixture.site.test, 1)) {
+        const cake__hosting_t *hosting = pipeline->route == NULL ? NULL : &pipeline->route->hosting;
+        if (hosting != NULL && hosting->obstructed_rounds > 0)
+            rounds = hosting->rounds - hosting->obstructed_rounds;
+    }
+    assert_replies(&fixture.site, pipeline, ":1;");
+    assert_in_range(rounds, 1, 2);
+    test_close(&fixture.site.test);
+}
+
 static void a_script_that_never_repeats_its_calls_fails_early(void **state)
 {
     fixture_t fixture;
@@ -584,6 +605,21 @@ static void a_lock_that_stays_is_not_blamed_on_the_script(void **state)
     close_fixture(&fixture);
 }
 
+/* The script needs a round for each link of the chain, and would finish in time if it had not waited for the lock. */
+static void a_long_wait_for_a_lock_is_not_blamed_on_the_script(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    assert_script(&fixture, "for i=1,150 do R('HSET',own,i,i) R('HSET',other,i,i+1) end return 1", ":1;");
+    move_nodes_apart(&fixture.site);
+    lock_key(&fixture, 3, fixture.far, 7000);
+    test_pipeline_t *pipeline = new_pipeline(&fixture.site);
+    queue_command(pipeline, "PUBLISH news 1");
+    queue_script(&fixture, pipeline, "local i=R('GET',far) or 1 while i do i=R('HGET',other,R('HGET',own,i) or 0) end");
+    assert_replies(&fixture.site, pipeline, ":0;failed;");
+    close_fixture(&fixture);
+}
+
 /* ---- One time ---------------------------------------------------------------------------------------------------- */
 
 static void all_shards_use_the_same_time(void **state)
@@ -753,6 +789,7 @@ int main(void)
         cmocka_unit_test(a_loop_that_pops_needs_few_rounds),
         cmocka_unit_test(a_long_script_guesses_on_a_worker),
         cmocka_unit_test(a_guess_on_a_worker_has_a_budget),
+        cmocka_unit_test(guesses_resume_when_a_shard_has_a_leader_again),
         cmocka_unit_test(a_script_that_never_repeats_its_calls_fails_early),
         cmocka_unit_test(a_command_moves_only_the_members_that_it_needs),
         cmocka_unit_test(moves_on_the_same_keys_share_their_rounds),
@@ -777,6 +814,7 @@ int main(void)
         cmocka_unit_test(woken_clients_keep_their_order),
         cmocka_unit_test(a_listing_in_a_script_waits_for_the_locks_of_its_host),
         cmocka_unit_test(a_lock_that_stays_is_not_blamed_on_the_script),
+        cmocka_unit_test(a_long_wait_for_a_lock_is_not_blamed_on_the_script),
         cmocka_unit_test(all_shards_use_the_same_time),
         cmocka_unit_test(a_delay_does_not_change_the_shared_time),
         cmocka_unit_test(a_clock_that_is_ahead_does_not_fail_a_script),

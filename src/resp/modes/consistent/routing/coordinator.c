@@ -469,12 +469,17 @@ static void end_voting(cake__routing_t *route)
     }
 }
 
+bool cake__coordinator_reaches(cake__routing_t *route, uint16_t number)
+{
+    const cake__shard_t *shard = cake__shards_open(route->consistent, number);
+    return shard != NULL && cake__feed_state(shard->executor.group).has_path;
+}
+
 cake__route_part_t *cake__coordinator_find_leaderless(cake__routing_t *route)
 {
     CAKE__PARTS_FOR_EACH(part, route)
     {
-        const cake__shard_t *shard = cake__shards_open(route->consistent, part->shard);
-        if (shard == NULL || !cake__feed_state(shard->executor.group).has_path)
+        if (!cake__coordinator_reaches(route, part->shard))
             return part;
     }
     return NULL;

@@ -8,6 +8,8 @@
 cake__route_part_t *cake__coordinator_review(cake__routing_t *route);
 /* Returns a part whose shard has no reachable leader, or NULL. */
 cake__route_part_t *cake__coordinator_find_leaderless(cake__routing_t *route);
+/* Returns whether this node can currently send to the leader of the shard with this number. */
+bool cake__coordinator_reaches(cake__routing_t *route, uint16_t number);
 /* Gives the transaction its ID and its fence. route->decider is NULL only for the lock of a backup. */
 void cake__coordinator_begin_commit(cake__routing_t *route);
 /* Sends PREPARE or DECIDE. */

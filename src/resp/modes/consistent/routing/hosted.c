@@ -23,7 +23,8 @@
 #define STALLED_ROUNDS   100u /* A unit fails after so many rounds in which no further call has matched. */
 #define RESERVED_MS      250u /* A reservation lasts this long, plus several times the latest round. */
 
-/* A timeout is due to the unit itself after so many rounds without an obstacle, or if its calls have this size. */
+/* A timeout is due to the unit itself after so many rounds without an obstacle, or if its calls have this size. That
+ * does not apply if obstacles have lasted into the second half of the unit's time. */
 #define LONG_ROUNDS       16u
 #define LONG_REPORT_BYTES (64u << 10)
 
@@ -106,6 +107,7 @@ static void retry(cake__routing_t *route, const cake__route_part_t *obstacle)
         cake__hosted_release(route, false);
     distrust_transcript(&route->hosting);
     route->hosting.obstructed_rounds = route->hosting.rounds;
+    route->hosting.obstructed_ns = now_ns(route);
     note_obstacle(&route->hosting, obstacle);
     route->hosting.has_moved &= is_locked; /* The new host may have lost its buckets or its leader. */
     cake__coordinator_retry(route, obstacle);
@@ -127,10 +129,22 @@ static bool avoids_guesses(cake__routing_t *route, const cake__route_part_t *fai
         return false;
     note_obstacle(hosting, failed);
     hosting->avoided = failed->shard;
+    hosting->awaits_leader = !cake__coordinator_reaches(route, failed->shard);
     hosting->avoidances++;
     hosting->guessing_round = 2 * hosting->rounds + PATIENT_ROUNDS;
     restart(route);
     return true;
+}
+
+/* Without guesses, each call costs a round, so the guesses resume as soon as they might succeed. */
+static void resume_guesses(cake__routing_t *route)
+{
+    cake__hosting_t *hosting = &route->hosting;
+    if (hosting->rounds != hosting->guessing_round &&
+        !(hosting->awaits_leader && cake__coordinator_reaches(route, hosting->avoided)))
+        return;
+    hosting->avoidances = 0;
+    hosting->awaits_leader = false;
 }
 
 static void answer_with_error(cake__routing_t *route, cake_slice_t error)
@@ -162,7 +176,8 @@ static bool has_time_left(cake__routing_t *route)
         return true;
     const cake__shard_t *obstacle =
         route->hosting.has_obstacle ? cake__shards_find(route->consistent, route->hosting.obstacle) : NULL;
-    if ((obstacle != NULL && !cake__shard_is_ready(obstacle)) ||
+    const bool has_mostly_waited = route->hosting.obstructed_ns > route->start_ns + timeout_ms / 2 * CAKE_NS_PER_MS;
+    if ((obstacle != NULL && !cake__shard_is_ready(obstacle)) || has_mostly_waited ||
         (rounds - route->hosting.obstructed_rounds < LONG_ROUNDS && route->hosting.bytes.len < LONG_REPORT_BYTES)) {
         cake__coordinator_fail(route, route->decider, CAKE_ENOTENOUGHNODES);
         if (obstacle != NULL) /* The host has just responded, so the error must not name it. */
@@ -499,8 +514,8 @@ static void take_report(cake__routing_t *route)
     hosting->wasted_prepares += host->envelope.verb == CAKE__VERB_DECIDE;
     hosting->reserved_ms = reservation_ms(now_ns(route) - hosting->round_ns);
     hosting->round_ns = now_ns(route);
-    if (++hosting->rounds == hosting->guessing_round) /* Without guesses, each call costs a round. */
-        hosting->avoidances = 0;
+    hosting->rounds++;
+    resume_guesses(route);
     hosting->misplaced.bytes.len = 0;
     if (!cake__host_report_decode(cake__buf_slice(&hosting->bytes), &hosting->report)) {
         cake__coordinator_fail(route, host, CAKE_EPARSE);

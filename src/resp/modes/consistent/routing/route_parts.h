@@ -61,6 +61,7 @@ typedef struct cake__hosting {
     uint64_t round_ns; /* The current round has begun at this time. */
     unsigned rounds;
     unsigned obstructed_rounds; /* The latest obstacle has come after this many rounds. */
+    uint64_t obstructed_ns;     /* The latest obstacle has come at this time, or the member is 0. */
     bool has_obstacle;          /* The shard `obstacle` was the latest to hold the unit up or to fail its guesses. */
     uint16_t obstacle;
     unsigned advanced_rounds; /* This round has had the most certain calls since then, which had longest_len bytes. */
@@ -70,6 +71,7 @@ typedef struct cake__hosting {
     unsigned avoidances;     /* After one, the shard `avoided` gets no guessed calls. After two, no shard does. */
     unsigned guessing_round; /* In this round, the avoidances end. Each pause is longer, so the unit makes progress. */
     uint16_t avoided;
+    bool awaits_leader;     /* The shard `avoided` had no leader, so the avoidances end as soon as it has one. */
     const char *kill_error; /* SCRIPT KILL or FUNCTION KILL has aborted the unit, unless the pointer is NULL. */
 } cake__hosting_t;
 
