@@ -154,7 +154,7 @@ def test_swapdb_exchanges_a_sharded_and_an_unsharded_database(cluster):
     assert pipeline(client, [("MULTI",), ("GET", "k3"), ("SWAPDB", 0, 1), ("GET", "k3"), ("DBSIZE",), ("EXEC",)])[-1] == [
         b"old", b"OK", b"new", 200]
     assert "out of range" in str(client("SWAPDB", 0, 16)) and "invalid first" in str(client("SWAPDB", "a", 0))
-    wait_for_spread(nodes)
+    wait_for("the moves", lambda: not nodes[0].ask("GET", "/cluster/shards").json()["shards"][0]["buckets"])
     assert client("MGET", *keys) == [b"new"] * 200 + [None] * 100 and plain("MGET", *keys) == [b"old"] * 300
 
 

@@ -1,104 +1,11 @@
-/* These tests run commands and scripts across three shards, and interfere between their rounds. Node 1 has the client,
- * and the shard of node 2 is the host. tests/redis/cross_shard_test.py compares random commands with an unsharded
- * database. */
+/* These tests run commands and scripts across three shards, and interfere between their rounds.
+ * tests/redis/cross_shard_test.py compares random commands with an unsharded database. */
+#include "resp/modes/consistent/cross_shard_test.h"
 #include "group/replica.h"
 #include "node/features.h"
 #include "resp/acl/users.h"
-#include "resp/modes/consistent/routes_test.h"
-#include "resp/modes/consistent/routing/route_parts.h"
 #include "store/frontend.h"
 #include "store/replicas/peers.h"
-
-typedef struct {
-    site_t site;
-    test_key_t own, far, other; /* The first key is on the host, and the others are on the shard of node 3. */
-    unsigned rounds;            /* The latest pipeline has needed this many rounds. */
-    size_t transcript_len;      /* This is the size of its largest transcript. */
-    unsigned wasted_prepares;
-} fixture_t;
-
-static void open_fixture(fixture_t *fixture)
-{
-    site_t *site = &fixture->site;
-    open_shards(site);
-    (void)call_shard(site, &consistent_of(site, 1)->home, (cake__envelope_t){CAKE__VERB_PAUSE, .is_paused = 1}, "");
-    fixture->own = key_on(site, 2, 0);
-    fixture->far = key_on(site, 3, 1);
-    fixture->other = key_on(site, 3, 2);
-}
-
-/* The script gets the three keys in ARGV, and declares only the first one. It may call R for redis.call. */
-static void queue_script(const fixture_t *fixture, test_pipeline_t *pipeline, const char *script)
-{
-    queue_command(pipeline, "EVAL \"local R,own,far,other=redis.call,unpack(ARGV) %s\" 1 %s %s %s %s", script,
-                  fixture->own.text, fixture->own.text, fixture->far.text, fixture->other.text);
-}
-
-static test_pipeline_t *start_script(const fixture_t *fixture, const char *script)
-{
-    test_pipeline_t *pipeline = new_pipeline(&fixture->site);
-    queue_script(fixture, pipeline, script);
-    start_pipeline(pipeline);
-    return pipeline;
-}
-
-static void finish(fixture_t *fixture, test_pipeline_t *pipeline, const char *replies)
-{
-    fixture->rounds = 0;
-    fixture->transcript_len = 0;
-    while (!pipeline->is_done) {
-        if (pipeline->route != NULL) {
-            fixture->rounds = pipeline->route->hosting.rounds;
-            fixture->wasted_prepares = pipeline->route->hosting.wasted_prepares;
-            fixture->transcript_len = cake__max_u64(fixture->transcript_len, pipeline->route->hosting.transcript.len);
-        }
-        wait_ms(&fixture->site.test, 1);
-    }
-    assert_replies(&fixture->site, pipeline, replies);
-}
-
-static void assert_script(fixture_t *fixture, const char *script, const char *reply)
-{
-    finish(fixture, start_script(fixture, script), reply);
-}
-
-/* Returns when the results of the owners are on their way to the host. */
-static void await_transcript(fixture_t *fixture, const test_pipeline_t *pipeline)
-{
-    while (pipeline->route == NULL || pipeline->route->hosting.transcript.len == 0)
-        wait_ms(&fixture->site.test, 1);
-}
-
-typedef struct {
-    char command[64];
-    test_envelope_t call;
-    cake_post_t post;
-} direct_write_t;
-
-/* The node sends the command to the shard that it leads, which runs it without a delay. */
-static void start_direct_write(fixture_t *fixture, direct_write_t *write, int id, const char *name, test_key_t key)
-{
-    (void)snprintf(write->command, sizeof write->command, "%s %s\r\n", name, key.text);
-    write->call = (test_envelope_t){shard_led_by(&fixture->site, id, id), {CAKE__VERB_RUN}, write->command};
-    write->post = (cake_post_t){.fn = post_envelope, .arg = &write->call};
-    cake_env_t *env = write->call.shard->consistent->store->env;
-    env->ops->post(env, &write->post);
-}
-
-static cake__shard_state_t *state_on(const fixture_t *fixture, int id)
-{
-    return &shard_led_by(&fixture->site, id, id)->runner->shard_state;
-}
-
-static void close_fixture(fixture_t *fixture)
-{
-    wait_ms(&fixture->site.test, 90);
-    for (int id = 1; id <= NODES; id++) {
-        assert_true(cake__list_is_empty(&state_on(fixture, id)->prepared));
-        assert_true(cake__list_is_empty(&state_on(fixture, id)->reservations.list));
-    }
-    test_close(&fixture->site.test);
-}
 
 /* ---- Rounds ------------------------------------------------------------------------------------------------------ */
 
@@ -620,90 +527,6 @@ static void a_long_wait_for_a_lock_is_not_blamed_on_the_script(void **state)
     close_fixture(&fixture);
 }
 
-/* ---- One time ---------------------------------------------------------------------------------------------------- */
-
-static void all_shards_use_the_same_time(void **state)
-{
-    static const char compare[] = "return R('PEXPIRETIME',own)-R('PEXPIRETIME',far)";
-    fixture_t fixture;
-    open_fixture(&fixture);
-    move_nodes_apart(&fixture.site);
-    assert_script(&fixture, "R('SET',own,1,'PX',9000) return R('SET',far,1,'PX',9000)", "+OK;");
-    assert_script(&fixture, compare, ":0;");
-    test_pipeline_t *pipeline = new_pipeline(&fixture.site);
-    queue_command(pipeline, "MULTI");
-    queue_command(pipeline, "PEXPIRE %s 9000", fixture.own.text);
-    queue_command(pipeline, "PEXPIRE %s 9000", fixture.far.text);
-    queue_command(pipeline, "EXEC");
-    assert_replies(&fixture.site, pipeline, "*2:1:1;");
-    assert_script(&fixture, compare, ":0;");
-    close_fixture(&fixture);
-}
-
-static void a_delay_does_not_change_the_shared_time(void **state)
-{
-    fixture_t fixture;
-    open_fixture(&fixture);
-    cake__world_slow_link(fixture.site.test.voting.cluster.world, 1, 3, 1200 * CAKE_NS_PER_MS);
-    assert_script(&fixture, "R('SET',own,1,'EX',90) return R('SET',far,1,'EX',90)", "+OK;");
-    move_nodes_apart(&fixture.site);
-    assert_script(&fixture, "return R('PEXPIRETIME',own)-R('PEXPIRETIME',far)", ":0;");
-    close_fixture(&fixture);
-}
-
-static void a_clock_that_is_ahead_does_not_fail_a_script(void **state)
-{
-    fixture_t fixture;
-    open_fixture(&fixture);
-    cake__host_jump_clock(fixture.site.test.voting.cluster.members[3].host, 1500);
-    assert_script(&fixture, "R('INCR',own) return R('INCR',far)", ":1;");
-    assert_in_range(fixture.rounds, 2, 3);
-    close_fixture(&fixture);
-}
-
-static cake__shard_refusal_t read_as_of(fixture_t *fixture, test_key_t key, int64_t from_now_ms)
-{
-    char command[64];
-    const uint64_t now_ms = cake__wall_ms(consistent_of(&fixture->site, 1)->store->env);
-    const cake__envelope_t envelope = {CAKE__VERB_RUN, CAKE__IS_TIMED, .begun_ms = now_ms,
-                                       .clock_ms = now_ms + (uint64_t)from_now_ms};
-    (void)snprintf(command, sizeof command, "GET %s\r\n", key.text);
-    return call_shard(&fixture->site, shard_led_by(&fixture->site, 3, 1), envelope, command).refusal;
-}
-
-static void a_shard_refuses_a_time_before_an_expiry_and_ignores_a_wrong_clock(void **state)
-{
-    fixture_t fixture;
-    open_fixture(&fixture);
-    assert_script(&fixture, "return R('SET',far,1,'PX',100)", "+OK;");
-    wait_ms(&fixture.site.test, 400);
-    assert_int_equal(read_as_of(&fixture, fixture.far, 0), CAKE__ACCEPTED);
-    assert_int_equal(read_as_of(&fixture, fixture.far, -500), CAKE__REFUSED_CHANGED);
-    assert_int_equal(read_as_of(&fixture, fixture.other, -500), CAKE__ACCEPTED);
-    assert_script(&fixture, "return R('SET',far,1,'EX',60)", "+OK;");
-    assert_int_equal(read_as_of(&fixture, fixture.far, 3600000), CAKE__ACCEPTED);
-    assert_script(&fixture, "return R('EXISTS',far)", ":1;");
-    close_fixture(&fixture);
-}
-
-static void expiries_refuse_no_other_keys_and_none_is_forgotten(void **state)
-{
-    fixture_t fixture;
-    open_fixture(&fixture);
-    assert_script(&fixture, "for i=1,4000 do R('SET','{'..far..'}'..i,1,'PX',100) end return 1", ":1;");
-    wait_ms(&fixture.site.test, 400);
-    for (unsigned i = 0; i < 50; i++)
-        assert_int_equal(read_as_of(&fixture, key_on(&fixture.site, 3, i), -700), CAKE__ACCEPTED);
-
-    assert_script(&fixture, "return R('SET',far,1,'PX',1)", "+OK;");
-    wait_ms(&fixture.site.test, 200);
-    cake__runner_t *runner = shard_led_by(&fixture.site, 3, 3)->runner;
-    for (uint64_t i = 0; i < 200000; i++)
-        cake__expiries_note(runner, cake__slice(&i, sizeof i));
-    assert_int_equal(read_as_of(&fixture, fixture.far, -500), CAKE__REFUSED_CHANGED);
-    close_fixture(&fixture);
-}
-
 /* ---- Limits ------------------------------------------------------------------------------------------------------ */
 
 static void a_full_shard_rejects_the_whole_script(void **state)
@@ -815,11 +638,6 @@ int main(void)
         cmocka_unit_test(a_listing_in_a_script_waits_for_the_locks_of_its_host),
         cmocka_unit_test(a_lock_that_stays_is_not_blamed_on_the_script),
         cmocka_unit_test(a_long_wait_for_a_lock_is_not_blamed_on_the_script),
-        cmocka_unit_test(all_shards_use_the_same_time),
-        cmocka_unit_test(a_delay_does_not_change_the_shared_time),
-        cmocka_unit_test(a_clock_that_is_ahead_does_not_fail_a_script),
-        cmocka_unit_test(a_shard_refuses_a_time_before_an_expiry_and_ignores_a_wrong_clock),
-        cmocka_unit_test(expiries_refuse_no_other_keys_and_none_is_forgotten),
         cmocka_unit_test(a_full_shard_rejects_the_whole_script),
         cmocka_unit_test(a_script_can_be_killed_between_its_rounds),
         cmocka_unit_test(a_script_that_alternates_between_keys_needs_little_memory),

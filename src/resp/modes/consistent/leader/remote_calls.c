@@ -126,7 +126,7 @@ static bool run_command(cake__runner_t *runner, const cake__remote_call_t *remot
         call.command->run(&call);
     else if (call.command->spread == SPREAD_FLUSH)
         cake__txn_refuse(call.txn, "a shard has rejected the flush, for example because a database is changing its "
-                                   "mode or is being restored; nothing was written");
+                                   "mode or is being restored; nothing was written. Try again");
     cake__listing_drop(&session->caller.listing);
     cake__txn_release(call.txn);
     return call.command != NULL && cake__may_write(call.command);

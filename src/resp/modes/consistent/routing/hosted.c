@@ -24,7 +24,7 @@
 #define RESERVED_MS      250u /* A reservation lasts this long, plus several times the latest round. */
 
 /* A timeout is due to the unit itself after so many rounds without an obstacle, or if its calls have this size. That
- * does not apply if obstacles have lasted into the second half of the unit's time. */
+ * does not apply if an obstacle has occurred in the second half of the unit's time. */
 #define LONG_ROUNDS       16u
 #define LONG_REPORT_BYTES (64u << 10)
 
@@ -136,7 +136,7 @@ static bool avoids_guesses(cake__routing_t *route, const cake__route_part_t *fai
     return true;
 }
 
-/* Without guesses, each call costs a round, so the guesses resume as soon as they might succeed. */
+/* Without guesses, each call costs a round, so the guesses resume after a pause, or when the awaited leader is up. */
 static void resume_guesses(cake__routing_t *route)
 {
     cake__hosting_t *hosting = &route->hosting;
@@ -176,8 +176,8 @@ static bool has_time_left(cake__routing_t *route)
         return true;
     const cake__shard_t *obstacle =
         route->hosting.has_obstacle ? cake__shards_find(route->consistent, route->hosting.obstacle) : NULL;
-    const bool has_mostly_waited = route->hosting.obstructed_ns > route->start_ns + timeout_ms / 2 * CAKE_NS_PER_MS;
-    if ((obstacle != NULL && !cake__shard_is_ready(obstacle)) || has_mostly_waited ||
+    const bool has_late_obstacle = route->hosting.obstructed_ns > route->start_ns + timeout_ms / 2 * CAKE_NS_PER_MS;
+    if ((obstacle != NULL && !cake__shard_is_ready(obstacle)) || has_late_obstacle ||
         (rounds - route->hosting.obstructed_rounds < LONG_ROUNDS && route->hosting.bytes.len < LONG_REPORT_BYTES)) {
         cake__coordinator_fail(route, route->decider, CAKE_ENOTENOUGHNODES);
         if (obstacle != NULL) /* The host has just responded, so the error must not name it. */
