@@ -499,6 +499,37 @@ static void a_listing_in_a_script_waits_for_the_locks_of_its_host(void **state)
     close_fixture(&fixture);
 }
 
+static void assert_shard_is_reserved(fixture_t *fixture, int id, unsigned flags)
+{
+    char command[64];
+    (void)snprintf(command, sizeof command, "GET %s\r\n", key_on(&fixture->site, id, 0).text);
+    const cake__envelope_t envelope = {CAKE__VERB_PREPARE, .id = 8, .flags = CAKE__KNOWS_HOSTS | flags};
+    const cake__shard_verdict_t verdict =
+        call_shard(&fixture->site, shard_led_by(&fixture->site, id, 1), envelope, command);
+    assert_true(verdict.refusal == CAKE__REFUSED_LOCKED && (verdict.notes & CAKE__IS_RESERVED) != 0);
+}
+
+/* A script that lists the database needs all shards to be free at the same time. While it waits for the shard of
+ * node 3, younger transactions must not lock the shard of node 1. The first script waits in a prepare, and the second
+ * script in a probe. */
+static void a_script_that_waits_for_whole_shards_reserves_them(void **state)
+{
+    static const char *const scripts[] = {"R('INCR',own) return R('DBSIZE')",
+                                          "for i=1,9 do R('GET',own) end return R('DBSIZE')+R('EXISTS',far)+1"};
+    for (size_t i = 0; i < CAKE_COUNT_OF(scripts); i++) {
+        fixture_t fixture;
+        open_fixture(&fixture);
+        lock_key(&fixture, 3, fixture.other, 900);
+        test_pipeline_t *pipeline = start_script(&fixture, scripts[i]);
+        wait_ms(&fixture.site.test, 400);
+        assert_int_equal(pipeline->route->hosting.is_prepared, i == 0);
+        assert_shard_is_reserved(&fixture, 1, 0);
+        assert_shard_is_reserved(&fixture, 1, CAKE__LOCKS_ALL);
+        finish(&fixture, pipeline, ":1;");
+        close_fixture(&fixture);
+    }
+}
+
 static void a_lock_that_stays_is_not_blamed_on_the_script(void **state)
 {
     fixture_t fixture;
@@ -636,6 +667,7 @@ int main(void)
         cmocka_unit_test(a_script_publishes_on_the_shard_of_its_key),
         cmocka_unit_test(woken_clients_keep_their_order),
         cmocka_unit_test(a_listing_in_a_script_waits_for_the_locks_of_its_host),
+        cmocka_unit_test(a_script_that_waits_for_whole_shards_reserves_them),
         cmocka_unit_test(a_lock_that_stays_is_not_blamed_on_the_script),
         cmocka_unit_test(a_long_wait_for_a_lock_is_not_blamed_on_the_script),
         cmocka_unit_test(a_full_shard_rejects_the_whole_script),

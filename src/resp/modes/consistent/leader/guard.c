@@ -19,6 +19,7 @@
 #define RESERVED_MS     50u
 #define RESERVED_MAX_MS 4000u
 #define RESERVED_BYTES  (4u << 20) /* A unit reserves only the keys of its first uses, up to this size. */
+#define WHOLE_SHARD     UINT64_MAX /* A reservation of this key hash covers the lock of the whole shard. */
 #define BACKLOG_PIECES  64u        /* Commands on moving buckets wait while the target is this many pieces behind. */
 
 static cake__runner_t *runner_of(const cake__direct_t *direct)
@@ -53,11 +54,37 @@ static bool is_settled(cake__runner_t *runner)
     return runner->shard_state.unsettled_ms == 0 || cake__refuse(runner, CAKE__REFUSED_LOCKED);
 }
 
-/* Makes the current item the only one with locks. A command without keys needs the lock of the whole shard. */
+static uint64_t reservation_deadline_ns(const cake__runner_t *runner)
+{
+    const uint64_t patience_ms = runner->shard_state.invocation.envelope.patience_ms;
+    return cake__deadline_ns(runner->context.store->env, cake__min_u64(patience_ms, RESERVED_MAX_MS));
+}
+
+/* Returns false after a refusal if another transaction has reserved the whole shard, and has priority. */
+static bool may_take_locks(cake__runner_t *runner)
+{
+    cake__invocation_t *invocation = &runner->shard_state.invocation;
+    if (cake__reservations_find(&runner->shard_state.reservations, &invocation->claimant, WHOLE_SHARD) == NULL)
+        return true;
+    invocation->verdict.notes |= CAKE__IS_RESERVED;
+    return cake__refuse(runner, CAKE__REFUSED_LOCKED);
+}
+
+/* Makes the current item the only one with locks. A command without keys needs the lock of the whole shard.
+ *
+ * A unit with a host releases all its locks after each refusal, so it needs all shards to be free at the same time.
+ * After a long wait, it therefore reserves the whole shard, and the oldest such unit eventually gets every shard. */
 static bool lock_shard(cake__runner_t *runner)
 {
-    runner->shard_state.invocation.envelope.flags |= CAKE__LOCKS_ALL;
-    return is_settled(runner) && (cake__list_is_empty(&runner->shard_state.prepared) || cake__guard_close(runner));
+    cake__invocation_t *invocation = &runner->shard_state.invocation;
+    invocation->envelope.flags |= CAKE__LOCKS_ALL;
+    if (!is_settled(runner) || !may_take_locks(runner))
+        return false;
+    if ((invocation->envelope.flags & (CAKE__HOSTS | CAKE__RESERVES)) != 0 &&
+        invocation->claimant.waited_ms >= CAKE__PREEMPTING_MS)
+        cake__reservations_add(&runner->shard_state.reservations, &invocation->claimant, WHOLE_SHARD, true,
+                               reservation_deadline_ns(runner));
+    return cake__list_is_empty(&runner->shard_state.prepared) || cake__guard_close(runner);
 }
 
 /* ---- Keys -------------------------------------------------------------------------------------------------------- */
@@ -145,12 +172,11 @@ static void update_reservations(cake__runner_t *runner)
     const cake__invocation_t *invocation = &shard_state->invocation;
     const bool is_asked = (invocation->envelope.flags & CAKE__RESERVES) != 0;
     const bool is_accepted = runner->context.txn.err == 0;
-    const uint64_t ms = cake__min_u64(invocation->envelope.patience_ms, RESERVED_MAX_MS);
     if (is_accepted && !(is_asked && invocation->has_calls)) {
         cake__reservations_end(&shard_state->reservations, invocation->claimant.ticket);
     } else if (is_accepted || (invocation->verdict.refusal == CAKE__REFUSED_REMOTE &&
                                (is_asked || shard_state->host.report.has_writes))) {
-        const uint64_t expires_ns = cake__deadline_ns(runner->context.store->env, ms);
+        const uint64_t expires_ns = reservation_deadline_ns(runner);
         for (cake__reader_t keys = cake__reader(invocation->keys.data, invocation->keys.len);
              cake__reader_left(&keys) > 0 && keys.err == 0;) {
             const unsigned db = cake__get_u8(&keys);
@@ -301,7 +327,10 @@ bool cake__guard_admit_listing(cake__runner_t *runner, unsigned db)
         return false;
     if (is_sharded(shard_state, db) && !names_buckets)
         return cake__refuse(runner, CAKE__REFUSED_MOVED);
-    if ((envelope->verb == CAKE__VERB_PREPARE || shard_state->host.is_active) && !lock_shard(runner))
+    const bool is_starving_probe =
+        (envelope->flags & CAKE__RESERVES) != 0 && envelope->waited_ms >= CAKE__PREEMPTING_MS;
+    if ((envelope->verb == CAKE__VERB_PREPARE || shard_state->host.is_active || is_starving_probe) &&
+        !lock_shard(runner))
         return false;
     if (envelope->verb == CAKE__VERB_VALIDATE && envelope->version != runner->direct.dataset->version)
         return cake__refuse(runner, CAKE__REFUSED_CHANGED);
@@ -505,9 +534,10 @@ bool cake__guard_admit_item(cake__runner_t *runner)
         return lock_shard(runner);
     const bool is_closed = runner->context.phase.now_ns < shard_state->closed_until_ns &&
                            (envelope->route == 0 || envelope->route != shard_state->closing_route);
-    if (envelope->verb == CAKE__VERB_PREPARE && (shard_state->shard_lock != NULL || is_closed))
-        return cake__refuse(runner, CAKE__REFUSED_LOCKED);
-    return true;
+    if (envelope->verb != CAKE__VERB_PREPARE)
+        return true;
+    return may_take_locks(runner) &&
+           ((shard_state->shard_lock == NULL && !is_closed) || cake__refuse(runner, CAKE__REFUSED_LOCKED));
 }
 
 void cake__guard_begin_unit(cake__runner_t *runner)
