@@ -499,14 +499,14 @@ static void a_listing_in_a_script_waits_for_the_locks_of_its_host(void **state)
     close_fixture(&fixture);
 }
 
-static void assert_shard_is_reserved(fixture_t *fixture, int id, unsigned flags)
+static bool is_shard_reserved(fixture_t *fixture, int id, unsigned flags)
 {
     char command[64];
     (void)snprintf(command, sizeof command, "GET %s\r\n", key_on(&fixture->site, id, 0).text);
     const cake__envelope_t envelope = {CAKE__VERB_PREPARE, .id = 8, .flags = CAKE__KNOWS_HOSTS | flags};
     const cake__shard_verdict_t verdict =
         call_shard(&fixture->site, shard_led_by(&fixture->site, id, 1), envelope, command);
-    assert_true(verdict.refusal == CAKE__REFUSED_LOCKED && (verdict.notes & CAKE__IS_RESERVED) != 0);
+    return verdict.refusal == CAKE__REFUSED_LOCKED && (verdict.notes & CAKE__IS_RESERVED) != 0;
 }
 
 /* A script that lists the database needs all shards to be free at the same time. While it waits for the shard of
@@ -521,10 +521,11 @@ static void a_script_that_waits_for_whole_shards_reserves_them(void **state)
         open_fixture(&fixture);
         lock_key(&fixture, 3, fixture.other, 900);
         test_pipeline_t *pipeline = start_script(&fixture, scripts[i]);
-        wait_ms(&fixture.site.test, 400);
+        wait_ms(&fixture.site.test, 200);
         assert_int_equal(pipeline->route->hosting.is_prepared, i == 0);
-        assert_shard_is_reserved(&fixture, 1, 0);
-        assert_shard_is_reserved(&fixture, 1, CAKE__LOCKS_ALL);
+        assert_true(is_shard_reserved(&fixture, 1, 0) && is_shard_reserved(&fixture, 1, CAKE__LOCKS_ALL));
+        wait_ms(&fixture.site.test, 400);
+        assert_false(is_shard_reserved(&fixture, 1, 0)); /* The lock on node 3 has lasted too long. */
         finish(&fixture, pipeline, ":1;");
         close_fixture(&fixture);
     }

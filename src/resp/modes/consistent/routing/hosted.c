@@ -97,13 +97,30 @@ static void note_obstacle(cake__hosting_t *hosting, const cake__route_part_t *pa
     hosting->obstacle = part->shard;
 }
 
+/* Returns whether a unit that locks whole shards has found the same shard locked for longer than a reservation lasts.
+ * Such a lock may belong to a failed node, and the unit must not block all other shards while it waits. */
+static bool meets_lasting_lock(cake__routing_t *route, const cake__route_part_t *obstacle)
+{
+    cake__hosting_t *hosting = &route->hosting;
+    bool is_still_locked = false;
+    CAKE__PARTS_FOR_EACH(part, route)
+    is_still_locked |= part->shard == hosting->locked_shard && part->refusal == CAKE__REFUSED_LOCKED;
+    if (!is_still_locked || hosting->locked_ns == 0) {
+        hosting->locked_shard = obstacle->shard;
+        hosting->locked_ns = now_ns(route);
+    }
+    const uint64_t locked_ms = (now_ns(route) - hosting->locked_ns) / CAKE_NS_PER_MS;
+    return hosting->locks_shards && locked_ms > CAKE__PREEMPTING_MS + hosting->reserved_ms;
+}
+
 /* A transaction that has waited long keeps its reservations, so it gathers its keys one by one. */
 static void retry(cake__routing_t *route, const cake__route_part_t *obstacle)
 {
     const bool is_locked = obstacle->refusal == CAKE__REFUSED_LOCKED;
     const bool is_queued = is_locked && route->woken_slot == 0 && cake__route_queue(route, obstacle->verdict.key_hash);
     cake__coordinator_abort(route);
-    if (!is_locked || is_queued || now_ns(route) - route->start_ns < CAKE__PREEMPTING_MS * CAKE_NS_PER_MS)
+    const bool is_stuck = meets_lasting_lock(route, obstacle);
+    if (!is_locked || is_queued || is_stuck || now_ns(route) - route->start_ns < CAKE__PREEMPTING_MS * CAKE_NS_PER_MS)
         cake__hosted_release(route, false);
     distrust_transcript(&route->hosting);
     route->hosting.obstructed_rounds = route->hosting.rounds;
@@ -379,6 +396,8 @@ static void end_calls(cake__routing_t *route)
 {
     const cake__route_part_t *obstacle = cake__coordinator_review(route), *veto = find_veto(route);
     const cake__route_part_t *failed = obstacle != NULL && obstacle->err != 0 ? obstacle : veto;
+    if (obstacle == NULL)
+        route->hosting.locked_ns = 0;
     if (failed != NULL && avoids_guesses(route, failed))
         return;
     if (failed != NULL && failed->err != 0)
