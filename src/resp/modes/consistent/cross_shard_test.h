@@ -72,7 +72,8 @@ typedef struct {
     cake_post_t post;
 } direct_write_t;
 
-/* The node sends the command to the shard that it leads, which runs it without a delay. */
+/* Starts a write on the leader of a shard, without a network hop, so that the write can run between two
+ * rounds of a script. */
 static inline void start_direct_write(fixture_t *fixture, direct_write_t *write, int id, const char *name,
                                       test_key_t key)
 {

@@ -19,7 +19,7 @@
 #define RESERVED_MS     50u
 #define RESERVED_MAX_MS 4000u
 #define RESERVED_BYTES  (4u << 20) /* A unit reserves only the keys of its first uses, up to this size. */
-#define WHOLE_SHARD     UINT64_MAX /* A reservation of this key hash covers the lock of the whole shard. */
+#define WHOLE_SHARD     UINT64_MAX /* A transaction reserves this special key hash to reserve all keys. */
 #define BACKLOG_PIECES  64u        /* Commands on moving buckets wait while the target is this many pieces behind. */
 
 static cake__runner_t *runner_of(const cake__direct_t *direct)
@@ -60,7 +60,8 @@ static uint64_t reservation_deadline_ns(const cake__runner_t *runner)
     return cake__deadline_ns(runner->context.store->env, cake__min_u64(patience_ms, RESERVED_MAX_MS));
 }
 
-/* Returns false after a refusal if another transaction has reserved the whole shard, and has priority. */
+/* Returns whether the current transaction may lock keys on this shard. It may not while a transaction with priority,
+ * normally an older one, has reserved the whole shard. The request is then refused, and its coordinator retries. */
 static bool may_take_locks(cake__runner_t *runner)
 {
     cake__invocation_t *invocation = &runner->shard_state.invocation;
@@ -72,8 +73,8 @@ static bool may_take_locks(cake__runner_t *runner)
 
 /* Makes the current item the only one with locks. A command without keys needs the lock of the whole shard.
  *
- * A unit with a host releases all its locks after each refusal, so it needs all shards to be free at the same time.
- * After a long wait, it therefore reserves the whole shard, and the oldest such unit eventually gets every shard. */
+ * A script across shards releases all its locks whenever one shard refuses it, so it needs all shards to be free at the
+ * same time. After a long wait, the script therefore reserves each shard, which keeps younger transactions out. */
 static bool lock_shard(cake__runner_t *runner)
 {
     cake__invocation_t *invocation = &runner->shard_state.invocation;

@@ -23,8 +23,8 @@
 #define STALLED_ROUNDS   100u /* A unit fails after so many rounds in which no further call has matched. */
 #define RESERVED_MS      250u /* A reservation lasts this long, plus several times the latest round. */
 
-/* A timeout is due to the unit itself after so many rounds without an obstacle, or if its calls have this size. That
- * does not apply if an obstacle has occurred in the second half of the unit's time. */
+/* The error for a timeout blames the size of a script if the script has run this many rounds without waiting, or has
+ * sent this many bytes of commands. If it had to wait in the second half of its time, the error blames the shard. */
 #define LONG_ROUNDS       16u
 #define LONG_REPORT_BYTES (64u << 10)
 
@@ -153,7 +153,9 @@ static bool avoids_guesses(cake__routing_t *route, const cake__route_part_t *fai
     return true;
 }
 
-/* Without guesses, each call costs a round, so the guesses resume after a pause, or when the awaited leader is up. */
+/* After a shard has failed, the node stops sending it the commands that a script has issued on guessed replies. Each of
+ * those commands then costs its own round trip. The node therefore sends them again after a number of rounds, or as
+ * soon as a shard without a leader has elected one. */
 static void resume_guesses(cake__routing_t *route)
 {
     cake__hosting_t *hosting = &route->hosting;

@@ -64,7 +64,9 @@ typedef struct cake__hosting {
     uint64_t obstructed_ns;     /* The latest obstacle has come at this time, or the member is 0. */
     bool has_obstacle;          /* The shard `obstacle` was the latest to hold the unit up or to fail its guesses. */
     uint16_t obstacle;
-    uint64_t locked_ns; /* The shard locked_shard has been locked in every attempt since this time, unless it is 0. */
+    /* Since the time locked_ns, every attempt has found a lock on the shard locked_shard. A time of 0 means that the
+     * latest attempt has met no obstacle. */
+    uint64_t locked_ns;
     uint16_t locked_shard;
     unsigned advanced_rounds; /* This round has had the most certain calls since then, which had longest_len bytes. */
     uint64_t longest_len;
