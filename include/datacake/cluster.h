@@ -27,16 +27,31 @@ typedef enum cake_cluster_action {
     /* This action continues the cluster on its live nodes after a majority has been lost. It can lose acknowledged
      * writes, and therefore requires confirm. If a group is split, keep_id selects the side that survives. */
     CAKE_CLUSTER_RECOVER,
-    /* This action creates the sharded keyspace `keyspace`, in which each of the `shards` shards has `count` replicas.
-     * The name must not have documents yet. All nodes must be up, and must have opened the registers with their store.
-     * The action succeeds if the keyspace already exists with the same numbers. */
+    /* This action creates the sharded keyspace `keyspace`, in which each of the `shards` shards has `count` replicas,
+     * or the replicas of `data_centers`. The name must not have documents yet. All nodes must be up, and must have
+     * opened the registers with their store. The action succeeds if the keyspace exists with the same numbers. */
     CAKE_CLUSTER_CREATE_KEYSPACE,
     /* This action stops the moves that only improve the placement of shards and groups. The replicas of lost and
      * draining nodes still move. The action fails with CAKE_EVERSION while a node would ignore the pause. */
     CAKE_CLUSTER_PAUSE_MOVES,
     /* This action ends that pause. */
-    CAKE_CLUSTER_RESUME_MOVES
+    CAKE_CLUSTER_RESUME_MOVES,
+    /* This action gives each shard of the sharded keyspace `keyspace` either `count` replicas or the replicas of
+     * `data_centers`. It ends when the plan has the new numbers, and the shards move afterward. The action requires
+     * confirm while shards of the keyspace are moving. */
+    CAKE_CLUSTER_ALTER_KEYSPACE,
+    /* This action deletes the sharded keyspace `keyspace` with all its data. If a node is down, the action ends when
+     * the other nodes know of the deletion, and the name stays reserved until that node has returned or is removed. */
+    CAKE_CLUSTER_DELETE_KEYSPACE
 } cake_cluster_action_t;
+
+/* This struct says how many replicas of each shard are in one data center. */
+typedef struct cake_data_center_replicas {
+    /* This is the name of the data center, as in cake_node_config_t. */
+    const char *name;
+    /* This is the number of replicas, from 1 to 7. */
+    uint32_t replicas;
+} cake_data_center_replicas_t;
 
 /* This struct describes an operation. Initialize it with CAKE_CLUSTER_OPERATION_INIT. An action ignores the members
  * that it does not mention, except for the timeout and the callbacks. */
@@ -77,6 +92,11 @@ typedef struct cake_cluster_operation {
      * lines for which that message has no room. Use it to show all losses before a confirmation. The line has no line
      * break, and is valid until the callback returns. The callback must not block. */
     void (*on_line)(const char *line, void *arg);
+    /* This array lists up to 5 data centers with up to 9 replicas in total. It replaces count, which must be 0. The
+     * keyspace has no replicas in other data centers. */
+    const cake_data_center_replicas_t *data_centers;
+    /* This is the number of data centers. Default: 0, with which the replicas spread over all data centers. */
+    size_t data_center_count;
 } cake_cluster_operation_t;
 
 /* This macro initializes a cake_cluster_operation_t. */
@@ -104,9 +124,9 @@ typedef struct cake_cluster_outcome {
  * The call blocks. Returns 0 or one of these errors:
  *
  * - CAKE_ECONFLICT: The state of the cluster forbids the operation, or the operation needs confirm.
- * - CAKE_ENOTFOUND: The node or the group does not exist.
+ * - CAKE_ENOTFOUND: The node, the group or the sharded keyspace does not exist.
  * - CAKE_ENOTENOUGHNODES: Too few nodes are up.
- * - CAKE_EVERSION: A member runs a version before 0.4.0.
+ * - CAKE_EVERSION: A member runs a version that does not support the operation.
  * - CAKE_ETIMEDOUT or CAKE_ECANCELED: The operation is unfinished. Repeat it to continue.
  * - CAKE_EBUSY: The node is already running 64 operations.
  * - CAKE_EINVAL, CAKE_ENOMEM, CAKE_ECLOSED or CAKE_EDEADLK. */

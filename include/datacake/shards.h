@@ -3,6 +3,7 @@
 #ifndef DATACAKE_SHARDS_H
 #define DATACAKE_SHARDS_H
 
+#include <datacake/cluster.h>
 #include <datacake/store.h>
 
 #ifdef __cplusplus
@@ -61,6 +62,10 @@ typedef struct cake_shard_status {
     cake_shard_nodes_t incoming, former;
     /* These are the counts of the responding replica with the most documents, or 0 if no replica has responded. */
     uint64_t documents, tombstones;
+    /* This is the size of the shard's keys and values, estimated from a sample. */
+    uint64_t bytes;
+    /* The incoming replicas have copied this many bytes on average. */
+    uint64_t copied_bytes;
 } cake_shard_status_t;
 
 /* This struct describes a sharded keyspace. */
@@ -75,6 +80,16 @@ typedef struct cake_sharded_keyspace {
     const cake_shard_status_t *const *shards;
     /* This is the number of shards. */
     size_t shard_count;
+    /* This is the sum of the sizes of the shards. */
+    uint64_t bytes;
+    /* If the keyspace has a replica count for each data center, this array lists those counts. */
+    const cake_data_center_replicas_t *data_centers;
+    /* This is the number of data centers in the array, which may be 0. */
+    size_t data_center_count;
+    /* This member is true if the replica counts have changed, and some shard does not have the new counts yet. */
+    bool is_resizing;
+    /* This member is true if the keyspace is deleted, and a node has yet to erase its copies. It lists no shards. */
+    bool is_deleted;
 } cake_sharded_keyspace_t;
 
 /* This struct describes a node's part of all sharded keyspaces. */
@@ -93,6 +108,10 @@ typedef struct cake_shard_host {
     uint64_t documents;
     /* This is the node's capacity, as in cake_store_options_t, or 0 if it is unknown. */
     uint64_t capacity_bytes;
+    /* The node's shards have about this many bytes of keys and values. */
+    uint64_t bytes;
+    /* This member is true if a shard lacks a replica, and would be copied to this node if its disk had enough room. */
+    bool lacks_room;
 } cake_shard_host_t;
 
 /* This struct describes all sharded keyspaces. Without such a keyspace, both arrays are empty. */

@@ -86,6 +86,8 @@ typedef struct cake_store_options {
     /* The node runs on the machine with this name. A shard avoids having two replicas on one machine. Default: NULL,
      * with which the node counts as a machine of its own. */
     const char *machine_name;
+    /* The node copies at most this many bytes per second of the shards that move to it. Default: no limit. */
+    uint64_t move_bytes_per_s;
 } cake_store_options_t;
 
 #define CAKE_STORE_OPTIONS_INIT CAKE_SIZED(cake_store_options_t)

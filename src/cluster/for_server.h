@@ -96,6 +96,7 @@ typedef struct cake__cluster_options {
     /* The first time applies to voters, and the second to the replicas of groups. The value 0 selects the default. */
     uint64_t replace_after_ms, replace_replicas_after_ms;
     uint64_t max_tombstones;
+    uint64_t move_bytes_per_s;
     size_t max_value_bytes;
     bool has_manual_voters;
     cake__port_limits_t port; /* The next two functions ignore this member. */

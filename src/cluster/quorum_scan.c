@@ -69,7 +69,7 @@ static int check_shards(void *arg)
         cake__store_shard_t *shard = &check->keyspace->shards[i];
         char text[CAKE__SHARD_TEXT_MAX];
         if (shard->layout.load != 0) {
-            note_error(check, CAKE_EUNAVAILABLE, cake__shard_say(shard, text, CAKE__SHARD_IS_LOADING));
+            note_error(check, CAKE_EUNAVAILABLE, cake__shard_say_closed(shard, text));
             break;
         }
         const int err = body.err != 0 ? body.err : cake__shard_forward(shard, &request, on_checked, check);

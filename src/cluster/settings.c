@@ -362,6 +362,7 @@ static int get_options(void *arg)
                                                 .replace_replicas_after_ms =
                                                     parts.groups != NULL ? parts.groups->options.replace_after_ms : 0,
                                                 .max_tombstones = parts.store->options.max_tombstones,
+                                                .move_bytes_per_s = parts.store->options.move_bytes_per_s,
                                                 .max_value_bytes = cake__store_value_limit(parts.store),
                                                 .has_manual_voters = parts.registers->options.is_manual};
     return 0;
@@ -385,6 +386,7 @@ static int set_options(void *arg)
                                                                            : CAKE__REPLACE_AFTER_MS;
     if (parts.store != NULL) {
         parts.store->options.max_tombstones = next->max_tombstones;
+        parts.store->options.move_bytes_per_s = next->move_bytes_per_s;
         cake__store_set_value_limit(parts.store, next->max_value_bytes);
     }
     if (parts.registers != NULL) {

@@ -111,7 +111,8 @@ void cake_store_last_message(cake_store_t *store, char out[CAKE_STORE_MESSAGE_MA
 
 typedef struct {
     cake_sharded_keyspace_t keyspace;
-    char name[CAKE_KEYSPACE_NAME_MAX + 1];
+    cake__planned_keyspace_t definition; /* The public struct points to the names in this copy. */
+    cake_data_center_replicas_t data_centers[CAKE__QUOTAS_MAX];
 } named_keyspace_t;
 
 /* The public arrays have pointers, so that their elements can grow in later versions. */
@@ -188,16 +189,26 @@ static cake_shard_status_t describe_shard(const cake__store_shard_t *shard, cons
                                   .replicas = list_nodes(layout, current),
                                   .incoming = list_nodes(layout, cake__layout_receivers(layout) & ~voters),
                                   .former = list_nodes(layout, former_members(layout))};
+    const size_t number = keyspace->first + shard->index;
     cake__members_t up = 0;
+    cake__shard_bulk_t largest = {0};
     for (unsigned i = 0; i < layout->count; i++) {
         const cake__node_report_t *report = cake__survey_node(survey, layout->members[i].node_id);
-        const cake__copy_report_t *copy = cake__survey_copy(report, keyspace->first + shard->index);
+        const cake__copy_report_t *copy = cake__survey_copy(report, number);
+        const cake__shard_bulk_t bulk = cake__copy_bulk(report, number);
+        largest = cake__bulk_is_better(&bulk, &largest) ? bulk : largest;
         up |= report != NULL && report->disk == layout->members[i].disk ? 1u << i : 0;
         if (copy != NULL && cake__members_have(voters & up, i) && copy->live >= status.documents) {
             status.documents = copy->live;
             status.tombstones = copy->tombstones;
         }
     }
+    double copied = 0;
+    for (size_t i = 0; i < status.incoming.count; i++)
+        copied += cake__copied_part(&largest, cake__survey_node(survey, status.incoming.ids[i]), number) /
+                  (double)status.incoming.count;
+    status.bytes = largest.bytes;
+    status.copied_bytes = (uint64_t)(copied * (double)largest.bytes);
     status.state = cake__shard_health(shard, up);
     status.missing = list_nodes(layout, current & ~(voters & up));
     return status;
@@ -207,18 +218,28 @@ static void add_keyspace(status_t *status, const cake__sharded_t *sharded, const
 {
     const cake__planned_keyspace_t *definition = &sharded->definition;
     named_keyspace_t *named = &status->keyspaces[status->public.keyspace_count];
-    named->keyspace = (cake_sharded_keyspace_t){.name = memcpy(named->name, definition->name, sizeof named->name),
+    const bool is_deleted = cake__sharded_is_deleted(sharded);
+    named->definition = *definition;
+    named->keyspace = (cake_sharded_keyspace_t){.name = named->definition.name,
                                                 .replicas = definition->replicas,
                                                 .shards = status->shard_list + definition->first,
-                                                .shard_count = definition->shard_count};
+                                                .shard_count = is_deleted ? 0 : definition->shard_count,
+                                                .data_centers = named->data_centers,
+                                                .data_center_count = definition->quota_count,
+                                                .is_resizing = definition->is_resizing,
+                                                .is_deleted = is_deleted};
+    for (unsigned i = 0; i < definition->quota_count; i++)
+        named->data_centers[i] =
+            (cake_data_center_replicas_t){named->definition.quotas[i].data_center, definition->quotas[i].replicas};
     status->keyspace_list[status->public.keyspace_count++] = &named->keyspace;
-    for (unsigned i = 0; i < definition->shard_count; i++) {
+    for (unsigned i = 0; i < named->keyspace.shard_count; i++) {
         cake_shard_status_t *shard = &status->shards[definition->first + i];
         *shard = describe_shard(&sharded->shards[i], survey);
         status->shard_list[definition->first + i] = shard;
         status->public.has_pending_moves |= shard->phase != CAKE_SHARD_STABLE;
         named->keyspace.documents += shard->documents;
         named->keyspace.tombstones += shard->tombstones;
+        named->keyspace.bytes += shard->bytes;
     }
 }
 
@@ -238,8 +259,10 @@ static void add_host(status_t *status, const cake__cluster_parts_t *parts, const
         host->has_responded = true;
         host->is_full = report->is_full;
         host->capacity_bytes = report->capacity_bytes;
-        for (size_t i = 0; i < report->copy_count; i++)
+        for (size_t i = 0; i < report->copy_count; i++) {
             host->documents += report->copies[i].live;
+            host->bytes += cake__copy_bulk(report, report->copies[i].number).bytes;
+        }
     }
     if (peer == NULL || peer->is_replica || host->shards > 0)
         status->host_list[status->public.host_count++] = host;
@@ -255,6 +278,13 @@ static int compare_hosts(const void *left, const void *right)
 {
     const cake_shard_host_t *const *a = left, *const *b = right;
     return (*a)->node_id - (*b)->node_id;
+}
+
+static void note_crowded_host(uint16_t node_id, void *arg)
+{
+    status_t *status = arg;
+    for (size_t i = 0; i < status->public.host_count; i++)
+        status->hosts[i].lacks_room |= status->hosts[i].node_id == node_id;
 }
 
 static int describe(const cake__cluster_parts_t *parts, const cake__store_survey_t *survey, status_t *status)
@@ -273,7 +303,8 @@ static int describe(const cake__cluster_parts_t *parts, const cake__store_survey
         status->public.has_pending_moves |= survey->nodes[i].stored_version != store->sharding->version;
     if (status->public.has_pending_moves || parts->registers == NULL)
         return 0;
-    return cake__shard_planner_predict(parts->registers, survey, &status->public.has_pending_moves);
+    return cake__shard_planner_predict(parts->registers, survey, &status->public.has_pending_moves, note_crowded_host,
+                                       status);
 }
 
 /* ---- The calls --------------------------------------------------------------------------------------------------- */

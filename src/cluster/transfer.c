@@ -145,8 +145,11 @@ static void send_part(part_t *part)
                                              .timeout_ms = REQUEST_MS,
                                              .is_repeatable = true};
     if (part->shard->layout.load != part->call->load) {
+        char text[CAKE__SHARD_TEXT_MAX];
+        const bool is_taken_over = part->call->load != 0 && !cake__layout_is_deleted(&part->shard->layout);
         fail_part(part, CAKE_ECONFLICT,
-                  part->call->load == 0 ? CAKE__SHARD_IS_LOADING : "another restore or copy has taken it over");
+                  is_taken_over ? "another restore or copy has taken it over"
+                                : cake__shard_say_closed(part->shard, text));
         return;
     }
     const int err = part->body.err != 0 ? part->body.err : cake__shard_forward(part->shard, &request, on_reply, part);
@@ -295,7 +298,9 @@ static int take_census(void *arg)
 {
     census_t *census = arg;
     for (const cake__sharded_t *keyspace = census->store->sharded; keyspace != NULL; keyspace = keyspace->next)
-        census->hash = cake__mix64(census->hash + 1 + (keyspace->shards[0].layout.load != 0));
+        census->hash += cake__sharded_is_deleted(keyspace)
+                            ? 0
+                            : cake__mix64(2 * keyspace->serial + (keyspace->shards[0].layout.load != 0));
     return 0;
 }
 
@@ -328,6 +333,8 @@ static int find_obstacle(call_t *call, const cake_registers_t *registers)
     cake__transfer_t *transfer = call->transfer;
     const char *name = call->keyspace->definition.name;
     const uint64_t load = call->keyspace->shards[0].layout.load, waited_ms = ms_since(transfer, call->started_ns);
+    if (load == CAKE__LOAD_DELETED)
+        return cake__outcome_say(&transfer->outcome, CAKE_ECONFLICT, "keyspace %s was deleted", name);
     if (load != call->expected_load && load != (call->step == CAKE__LOAD_OPEN ? 0 : call->load))
         return cake__outcome_say(&transfer->outcome, CAKE_ECONFLICT, "another restore or copy has %s keyspace %s",
                                  load == 0 ? "already loaded" : "taken over", name);

@@ -36,10 +36,11 @@ int cake__transfer_write(cake__transfer_t *transfer, cake__sharded_t *keyspace, 
 /* Returns the load of the keyspace, or 0 if the keyspace serves requests. */
 uint64_t cake__transfer_load_of(const cake__transfer_t *transfer, cake__sharded_t *keyspace);
 
-/* Returns a number that changes when a sharded keyspace is created, closed or opened. A backup fails if that happens,
- * because its plan could otherwise list a keyspace whose data its chunks lack. */
+/* Returns a number that changes when a sharded keyspace is created, closed, opened or deleted. A backup fails if that
+ * happens, because its plan could otherwise list a keyspace whose data its chunks lack. */
 uint64_t cake__sharded_census(const cake_store_t *store);
-#define CAKE__CENSUS_HAS_CHANGED "a sharded keyspace was created or copied during the backup; run the backup again"
+#define CAKE__CENSUS_HAS_CHANGED                                                                                       \
+    "a sharded keyspace was created, copied or deleted during the backup; run the backup again"
 
 /* Closes the keyspace for a new load, whose number *load receives. `bits` has the flags of that load
  * (store/sharding/records.h). Returns CAKE_ECONFLICT if the keyspace no longer has the load `previous`. */

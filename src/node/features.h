@@ -48,7 +48,8 @@
  *                     stored setting of the consistent databases, and obeys the pause in the cluster record
  *   PIPELINES         runs transactions inside a pipeline (resp/modes/consistent/formats/item.h), confirms the
  *                     reads of followers (group/executor/replica_reads.h), and applies the effect COPY
- *   CROSS_SHARD       runs any command across the shards of a database (resp/modes/consistent/formats/transcript.h) */
+ *   CROSS_SHARD       runs any command across the shards of a database (resp/modes/consistent/formats/transcript.h)
+ *   KEYSPACE_CHANGES  reads format 3 of the plan (store/sharding/plan.h), and the sizes of shards in a survey */
 #define CAKE__FEATURES(X)                                                                                              \
     X(TELLS, 0, "versions")                                                                                            \
     X(SETTLES, 1, "settling")                                                                                          \
@@ -73,7 +74,8 @@
     X(LINEAGES, 35, "lost shards and lineages of keyspaces")                                                           \
     X(SETTINGS, 36, "cluster settings")                                                                                \
     X(PIPELINES, 37, "mixed pipelines and reads on followers")                                                         \
-    X(CROSS_SHARD, 38, "commands and scripts across shards")
+    X(CROSS_SHARD, 38, "commands and scripts across shards")                                                           \
+    X(KEYSPACE_CHANGES, 39, "changes and deletions of sharded keyspaces")
 
 typedef enum cake__feature {
 #define CAKE__FEATURE_ENUM(name, bit, text) CAKE__FEATURE_##name = (bit),

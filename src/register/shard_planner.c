@@ -1,7 +1,6 @@
 /* shard_planner.c implements shard_planner.h. */
 #include "register/shard_planner.h"
 
-#include "base/bits.h"
 #include "register/calls.h"
 #include "register/controller.h"
 #include "store/replicas/peers.h"
@@ -26,6 +25,17 @@ static bool has_acceptance(const cake_registers_t *registers)
     return cake__now_ns(registers->env) < registers->shard_planner->acceptance_end_ns;
 }
 
+static bool has_change(const cake_registers_t *registers)
+{
+    return cake__now_ns(registers->env) < registers->shard_planner->change_end_ns;
+}
+
+/* Returns whether an operation on this node waits for the next plan. */
+static bool has_request(const cake_registers_t *registers)
+{
+    return has_wish(registers) || has_acceptance(registers) || has_change(registers);
+}
+
 static void run_round(void *arg);
 
 static void schedule(cake_registers_t *registers, uint64_t delay_ms)
@@ -33,8 +43,7 @@ static void schedule(cake_registers_t *registers, uint64_t delay_ms)
     cake__shard_planner_t *planner = registers->shard_planner;
     const cake_store_t *store = registers->options.store;
     if (planner->is_running || planner->timer.is_armed || registers->is_stopping || store == NULL ||
-        !(has_wish(registers) || has_acceptance(registers) ||
-          (store->sharding->version != 0 && cake__is_coordinator(registers))))
+        !(has_request(registers) || (store->sharding->version != 0 && cake__is_coordinator(registers))))
         return;
     planner->timer = CAKE_TIMER_INIT(run_round, registers);
     cake__timer_arm_ms(registers->env, &planner->timer, delay_ms);
@@ -47,7 +56,7 @@ static void end_round(cake_registers_t *registers)
     CAKE_ASSERT(planner->is_running);
     planner->is_running = planner->is_creating = false;
     registers->pending--;
-    schedule(registers, planner->is_urgent || has_wish(registers) || has_acceptance(registers) ? URGENT_MS : IDLE_MS);
+    schedule(registers, planner->is_urgent || has_request(registers) ? URGENT_MS : IDLE_MS);
 }
 
 /* ---- The register ------------------------------------------------------------------------------------------------ */
@@ -160,7 +169,7 @@ static int read_plan(const cake_registers_t *registers, cake__store_plan_t *plan
 }
 
 int cake__shard_planner_predict(const cake_registers_t *registers, const cake__store_survey_t *survey,
-                                bool *would_change)
+                                bool *would_change, void (*on_crowded)(uint16_t node_id, void *arg), void *arg)
 {
     cake__store_plan_t plan;
     cake__placement_t placement = {.plan = &plan};
@@ -169,6 +178,10 @@ int cake__shard_planner_predict(const cake_registers_t *registers, const cake__s
         err = CAKE_ENOMEM;
     plan.version++;
     *would_change = err == 0 && cake__place_shards(&placement);
+    for (size_t i = 0; i < placement.host_count; i++) {
+        if (placement.hosts[i].lacks_room)
+            on_crowded(placement.hosts[i].node_id, arg);
+    }
     cake__free(registers->alloc, placement.hosts);
     cake__store_plan_free(&plan, registers->alloc);
     return err;
@@ -202,11 +215,10 @@ static bool has_unfinished_move(const cake__store_plan_t *plan)
 static bool take_load_step(const cake__shard_planner_t *planner, const cake__placement_t *placement)
 {
     const cake__store_plan_t *plan = placement->plan;
-    const cake__planned_keyspace_t *keyspace = plan->keyspaces, *end = keyspace + plan->keyspace_count;
-    while (keyspace < end && strcmp(keyspace->name, planner->wish.name) != 0)
-        keyspace++;
-    cake__layout_t *first = keyspace < end ? &plan->layouts[keyspace->first] : NULL;
-    if (first == NULL || first->load != planner->expected_load)
+    const cake__planned_keyspace_t *keyspace = cake__store_plan_find(plan, planner->wish.name);
+    cake__layout_t *first = keyspace != NULL ? &plan->layouts[keyspace->first] : NULL;
+    if (first == NULL || keyspace->created != planner->wish.created || first->load != planner->expected_load ||
+        cake__layout_is_deleted(first))
         return false;
     if (planner->step == CAKE__LOAD_PLACE)
         return planner->has_all && cake__place_again(placement, keyspace);
@@ -255,20 +267,60 @@ static bool take_creation_step(cake__shard_planner_t *planner, const cake__place
     return is_placed;
 }
 
+/* Returns whether the plan has changed. The lineage stays, because the nodes erase their copies in any case. */
+static bool change_keyspace(const cake__shard_planner_t *planner, cake__store_plan_t *plan)
+{
+    cake__planned_keyspace_t *keyspace = cake__store_plan_find(plan, planner->changed.name);
+    if (keyspace == NULL || keyspace->created != planner->changed.created ||
+        !cake__keyspace_has_counts(keyspace, &planner->changed) ||
+        cake__layout_is_deleted(&plan->layouts[keyspace->first]))
+        return false;
+    keyspace->is_resizing = planner->change.replicas != 0;
+    if (keyspace->is_resizing) {
+        cake__keyspace_set_counts(keyspace, &planner->change);
+        return true;
+    }
+    for (size_t number = keyspace->first; number < keyspace->first + keyspace->shard_count; number++)
+        plan->layouts[number] = (cake__layout_t){
+            .epoch = plan->version, .load = CAKE__LOAD_DELETED, .lineage = plan->layouts[number].lineage};
+    return true;
+}
+
+/* Frees the name of a deleted keyspace. A node that is down would accept writes to the old shards after its return, so
+ * the name stays reserved until every replica of the store has erased its copies. */
+static bool remove_deleted_keyspace(const cake__placement_t *placement)
+{
+    cake__store_plan_t *plan = placement->plan;
+    for (size_t i = 0; i < plan->keyspace_count; i++) {
+        cake__planned_keyspace_t *keyspace = &plan->keyspaces[i];
+        if (cake__layout_is_deleted(&plan->layouts[keyspace->first]) && cake__keyspace_is_erased(placement, keyspace)) {
+            cake__store_plan_remove(plan, keyspace);
+            return true;
+        }
+    }
+    return false;
+}
+
 static bool open_accepted_shards(const cake_registers_t *registers, const cake__placement_t *placement)
 {
     const cake__store_plan_t *plan = placement->plan;
-    const uint64_t *accepted = registers->shard_planner->accepted;
+    const cake__shard_marks_t *accepted = &registers->shard_planner->accepted;
     bool has_changed = false;
     for (size_t i = 0; i < plan->keyspace_count; i++) {
         const cake__planned_keyspace_t *keyspace = &plan->keyspaces[i];
-        for (unsigned index = 0; index < keyspace->shard_count && keyspace->replicas > 1; index++) {
-            const size_t number = keyspace->first + index;
-            if (cake__bits_have(accepted, number) && cake__layout_is_lost(&plan->layouts[number]))
+        for (unsigned index = 0; index < keyspace->shard_count && !cake__keyspace_is_unreplicated(keyspace); index++) {
+            if (cake__layout_is_lost(&plan->layouts[keyspace->first + index]) &&
+                cake__marks_have(accepted, keyspace, index))
                 has_changed |= cake__place_lost_shard(placement, keyspace, index);
         }
     }
     return has_changed;
+}
+
+/* Keeps the four highest bits, so that the free space of a disk counts as changed only after about a tenth. */
+static uint64_t round_bytes(uint64_t bytes)
+{
+    return bytes < 16 ? 0 : bytes & UINT64_MAX << (60 - __builtin_clzll(bytes));
 }
 
 /* The search for a better balance takes time in proportion to the shards times the nodes, and depends only on these
@@ -277,12 +329,14 @@ static uint64_t hash_inputs(const cake__placement_t *placement)
 {
     uint64_t hash = placement->plan->version;
     for (const cake__shard_host_t *host = placement->hosts; host < placement->hosts + placement->host_count; host++) {
-        hash = cake__mix64(hash ^ ((uint64_t)host->zone << 32 | (uint64_t)host->node_id << 8 | host->intent));
+        hash = cake__mix64(hash ^ ((uint64_t)host->zone << 32 | (uint64_t)host->node_id << 8 |
+                                   (uint64_t)host->is_overdue << 7 | host->intent));
         if (host->report == NULL)
             continue;
         hash = cake__mix64(cake__mix64(hash ^ host->report->machine) ^
                            (host->report->capacity_bytes << 1 | host->report->is_full));
-        hash = cake__mix64(hash ^ host->report->stored_version);
+        hash =
+            cake__mix64(cake__mix64(hash ^ host->report->stored_version) ^ round_bytes(host->report->room.free_bytes));
         for (size_t i = 0; i < host->report->copy_count; i++)
             hash += host->report->copies[i].is_outdated;
     }
@@ -295,7 +349,8 @@ static bool change_plan(cake_registers_t *registers, cake__placement_t *placemen
     cake__store_plan_t *plan = placement->plan;
     /* The plans after a rescue are newer than any that a lost node may bring back. */
     plan->version = cake__max_u64(plan->version + 1, cake__rescue_of(cake__configuration(registers)->epoch) << 32);
-    planner->wish.created = plan->version;
+    if (planner->step == CAKE__LOAD_NONE)
+        planner->wish.created = plan->version;
     planner->is_urgent = has_unfinished_move(plan);
     if (has_wish(registers) && planner->step != CAKE__LOAD_NONE && take_load_step(planner, placement))
         return true;
@@ -306,6 +361,11 @@ static bool change_plan(cake_registers_t *registers, cake__placement_t *placemen
         plan->closure = (cake__closure_t){0};
         return true;
     }
+    const bool may_change = cake__replicas_understand(registers->options.store, CAKE__FEATURE_KEYSPACE_CHANGES);
+    if (may_change && has_change(registers) && change_keyspace(planner, plan))
+        return true;
+    if (may_change && planner->has_all && remove_deleted_keyspace(placement))
+        return true;
     if (has_acceptance(registers) && planner->has_all_live && open_accepted_shards(registers, placement))
         return true;
     if (!cake__is_coordinator(registers) || !cake__record_is_known(registers))
@@ -323,10 +383,11 @@ static void check_successor(const cake_store_t *store, const cake__store_plan_t 
     cake__store_plan_t base;
     if (cake__store_plan_decode(cake__buf_slice(&store->sharding->plan), store->alloc, &base) != 0)
         return;
-    CAKE_ASSERT(plan->version > base.version && plan->layout_count >= base.layout_count);
+    const bool is_renumbered = plan->renumbered != base.renumbered;
+    CAKE_ASSERT(plan->version > base.version && is_renumbered == (plan->layout_count < base.layout_count));
     for (size_t number = 0; number < plan->layout_count; number++)
         CAKE_ASSERT(cake__layout_is_valid(&plan->layouts[number], plan->version));
-    for (size_t number = 0; number < base.layout_count; number++) {
+    for (size_t number = 0; number < base.layout_count && !is_renumbered; number++) {
         const cake__layout_t *layout = &base.layouts[number], *next = &plan->layouts[number];
         const bool is_same = next->epoch == layout->epoch && next->phase == layout->phase &&
                              next->count == layout->count && next->load == layout->load &&
@@ -433,23 +494,39 @@ void cake__shard_planner_withdraw(cake_registers_t *registers, const char *name)
     planner->occupied = 0;
 }
 
-void cake__shard_planner_open(cake_registers_t *registers, size_t number)
+void cake__shard_planner_change(cake_registers_t *registers, const cake__planned_keyspace_t *keyspace,
+                                const cake__planned_keyspace_t *counts)
 {
     cake__shard_planner_t *planner = registers->shard_planner;
-    CAKE_ASSERT(number < CAKE__PLAN_SHARDS_MAX);
+    if (!has_request(registers))
+        cake__shard_planner_stop(registers);
+    planner->changed = *keyspace;
+    planner->change = counts != NULL ? *counts : (cake__planned_keyspace_t){0};
+    planner->change_end_ns = cake__deadline_ns(registers->env, WISH_MS);
+    schedule(registers, 0);
+}
+
+void cake__shard_planner_withdraw_change(cake_registers_t *registers, const char *name)
+{
+    if (strcmp(registers->shard_planner->changed.name, name) == 0)
+        registers->shard_planner->change_end_ns = 0;
+}
+
+void cake__shard_planner_open(cake_registers_t *registers, const cake__store_shard_t *shard)
+{
+    cake__shard_planner_t *planner = registers->shard_planner;
     if (!has_acceptance(registers)) {
         cake__shard_planner_stop(registers);
-        memset(planner->accepted, 0, sizeof planner->accepted);
+        memset(&planner->accepted, 0, sizeof planner->accepted);
     }
-    cake__bits_set(planner->accepted, number, true);
+    cake__marks_set(&planner->accepted, &shard->keyspace->definition, shard->index, true);
     planner->acceptance_end_ns = cake__deadline_ns(registers->env, WISH_MS);
     schedule(registers, 0);
 }
 
-void cake__shard_planner_keep_closed(cake_registers_t *registers, size_t number)
+void cake__shard_planner_keep_closed(cake_registers_t *registers, const cake__store_shard_t *shard)
 {
-    CAKE_ASSERT(number < CAKE__PLAN_SHARDS_MAX);
-    cake__bits_set(registers->shard_planner->accepted, number, false);
+    cake__marks_set(&registers->shard_planner->accepted, &shard->keyspace->definition, shard->index, false);
 }
 
 void cake__shard_planner_load(cake_registers_t *registers, const cake__planned_keyspace_t *keyspace,

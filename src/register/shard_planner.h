@@ -7,6 +7,7 @@
 #define CAKE_REGISTER_SHARD_PLANNER_H
 
 #include "register/registers.h"
+#include "store/sharding/marks.h"
 #include "store/sharding/placement.h"
 
 #define CAKE__PLAN_REGISTER "\1plan\0p" /* No keyspace has such a name. */
@@ -32,8 +33,11 @@ typedef struct cake__shard_planner {
     uint16_t occupied;  /* This node has documents in the keyspace of the wish, unless the ID is 0. */
     bool is_creating;   /* The running round proposes a plan with a further keyspace. */
     uint64_t creations; /* This many such proposals have been written, or may have been. */
-    /* An operator has accepted the loss of the shards with these numbers. The bits count until acceptance_end_ns. */
-    uint64_t accepted[CAKE__PLAN_SHARDS_MAX / 64];
+    /* Until change_end_ns, an operation on this node wants to give this keyspace the counts of `change`, or to delete
+     * it if those have no replicas. The change requires that the keyspace still has this definition. */
+    cake__planned_keyspace_t changed, change;
+    uint64_t change_end_ns;
+    cake__shard_marks_t accepted; /* An operator has accepted the loss of these shards, until acceptance_end_ns. */
     uint64_t acceptance_end_ns;
     cake__buf_t next;         /* The running round proposes this plan. */
     bool has_next;            /* The running round has a proposal, and does not only read the register. */
@@ -56,19 +60,26 @@ void cake__shard_planner_create(cake_registers_t *registers, const cake__planned
 /* Ends the wish for this keyspace, and makes this node open the name again. */
 void cake__shard_planner_withdraw(cake_registers_t *registers, const char *name);
 
-/* Makes this node try for a moment to open the lost shard with this number, whose loss an operator has accepted. The
+/* Makes this node try for a moment to open a lost shard, whose loss an operator has accepted. The
  * caller repeats the call until the shard is open, so a confirmation ends with its operation. */
-void cake__shard_planner_open(cake_registers_t *registers, size_t number);
+void cake__shard_planner_open(cake_registers_t *registers, const cake__store_shard_t *shard);
 /* Ends those tries for a shard that is no longer lost, so that they cannot cover a later loss. */
-void cake__shard_planner_keep_closed(cake_registers_t *registers, size_t number);
+void cake__shard_planner_keep_closed(cake_registers_t *registers, const cake__store_shard_t *shard);
+
+/* Makes this node try for a moment to give the keyspace these counts, or to delete the keyspace if `counts` is NULL.
+ * The caller repeats the call until the plan shows the change, and then withdraws the change. */
+void cake__shard_planner_change(cake_registers_t *registers, const cake__planned_keyspace_t *keyspace,
+                                const cake__planned_keyspace_t *counts);
+void cake__shard_planner_withdraw_change(cake_registers_t *registers, const char *name);
 
 /* Describes a node as the planner sees it. `peer` is NULL for this node. */
 cake__shard_host_t cake__shard_planner_host(const cake_registers_t *registers, const cake__store_survey_t *survey,
                                             const cake__peer_t *peer);
 
-/* Finds out whether a round with this survey would change the plan. Returns 0 or CAKE_ENOMEM. */
+/* Finds out whether a round with this survey would change the plan, and reports the nodes that lack the room for a
+ * missing replica. Returns 0 or CAKE_ENOMEM. */
 int cake__shard_planner_predict(const cake_registers_t *registers, const cake__store_survey_t *survey,
-                                bool *would_change);
+                                bool *would_change, void (*on_crowded)(uint16_t node_id, void *arg), void *arg);
 
 /* Runs cake__place_successors on the current plan. Returns 0 or CAKE_ENOMEM. */
 int cake__shard_planner_find_successors(const cake_registers_t *registers, const cake__store_survey_t *survey,

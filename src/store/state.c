@@ -38,7 +38,7 @@ static int read_stats(void *arg)
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     request->stats->replicas += cake__peer_has_vote(CAKE_CONTAINER_OF(link, cake__peer_t, link));
     for (const cake__sharded_t *sharded = store->sharded; sharded != NULL; sharded = sharded->next)
-        request->stats->keyspaces++;
+        request->stats->keyspaces += !cake__sharded_is_deleted(sharded);
     for (size_t cursor = 0; (keyspace = cake__map_next(&store->documents->keyspaces, &cursor)) != NULL;) {
         uint64_t fingerprint = cake_orswot_fingerprint(keyspace->set);
         request->stats->keyspaces += is_used(keyspace);
@@ -141,6 +141,8 @@ static int read_keyspaces(void *arg)
         at += len;
     }
     for (const cake__sharded_t *sharded = store->sharded; sharded != NULL; sharded = sharded->next) {
+        if (cake__sharded_is_deleted(sharded))
+            continue;
         request->infos[request->count++] = describe_sharded(sharded, at);
         at += strlen(at) + 1;
     }

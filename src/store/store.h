@@ -140,7 +140,7 @@ struct cake_store {
     struct cake__servings *servings;
     struct cake__watching *watching;
     struct cake__store_sharding *sharding;
-    struct cake__sharded *sharded; /* This list of sharded keyspaces only grows. Access is atomic. */
+    struct cake__sharded *sharded; /* These are the sharded keyspaces of the plan. Access is atomic. */
     struct cake__retiring_mark *retiring_mark;
     struct cake__retirement *retirement; /* This is NULL unless the node is leaving (replicas/retire.h). */
     struct cake__ending *ending;         /* store.c */

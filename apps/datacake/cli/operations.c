@@ -256,25 +256,78 @@ static int run_recover(const args_t *args)
                          json_pack("{s:s*,s:b}", "keep", keep, "confirm", args_has(args, "confirm")), NULL);
 }
 
-static int create_keyspace(const args_t *args)
+/* Returns the value of --replicas as a number, or as an object for "east=3,west=3". Returns NULL after a message. */
+static json_t *parse_replicas(const args_t *args)
 {
-    const char *name = args->operands[1];
-    uint64_t shards = 64, replicas = 3;
-    if (args_number(args, "shards", 1, 1024, &shards) != 0 || args_number(args, "replicas", 1, 7, &replicas) != 0)
+    const char *text = args_value(args, "replicas", "3");
+    uint64_t count = 3;
+    if (strchr(text, '=') == NULL)
+        return args_number(args, "replicas", 1, 7, &count) == 0 ? json_integer((json_int_t)count) : NULL;
+    json_t *counts = json_object();
+    for (const char *at = text, *end = at; *end != '\0'; at = end + 1) {
+        end = at + strcspn(at, ",");
+        const size_t len = end - at > 2 ? (size_t)(end - at) - 2 : 0;
+        if (len == 0 || at[len] != '=' || end[-1] < '1' || end[-1] > '7' || json_object_getn(counts, at, len) != NULL ||
+            json_object_setn_new(counts, at, len, json_integer(end[-1] - '0')) != 0) {
+            json_decref(counts);
+            (void)fail(
+                args, EXIT_USAGE,
+                "--replicas must give each data center once with 1 to 7 replicas, as in east=3,west=3, not \"%s\"",
+                text);
+            return NULL;
+        }
+    }
+    return counts;
+}
+
+static int create_keyspace(const args_t *args, const char *name)
+{
+    uint64_t shards = 64;
+    json_t *replicas = args_number(args, "shards", 1, 1024, &shards) == 0 ? parse_replicas(args) : NULL;
+    if (replicas == NULL)
         return EXIT_USAGE;
-    if (!is_utf8_name(name, strlen(name)))
-        return fail(args, EXIT_USAGE, "a keyspace name must be UTF-8 without control characters");
     return run_operation(args, "/cluster/keyspaces?progress=1",
-                         json_pack("{s:s,s:i,s:i}", "name", name, "shards", (int)shards, "replicas", (int)replicas),
-                         NULL);
+                         json_pack("{s:s,s:i,s:o}", "name", name, "shards", (int)shards, "replicas", replicas), NULL);
+}
+
+static int alter_keyspace(const args_t *args, const char *name)
+{
+    if (args_has(args, "shards"))
+        return fail(args, EXIT_USAGE, "the number of shards cannot change; use datacake keyspace copy instead");
+    if (!args_has(args, "replicas"))
+        return fail(args, EXIT_USAGE, "alter requires --replicas");
+    json_t *replicas = parse_replicas(args);
+    if (replicas == NULL)
+        return EXIT_USAGE;
+    return run_operation(
+        args, "/cluster/keyspaces/alter?progress=1",
+        json_pack("{s:s,s:o,s:b}", "name", name, "replicas", replicas, "confirm", args_has(args, "confirm")), NULL);
+}
+
+static int delete_keyspace(const args_t *args, const char *name)
+{
+    if (args_has(args, "shards") || args_has(args, "replicas"))
+        return fail(args, EXIT_USAGE,
+                    "delete removes the whole keyspace, so it accepts neither --shards nor --replicas");
+    return run_operation(args, "/cluster/keyspaces/delete?progress=1", json_pack("{s:s}", "name", name), NULL);
 }
 
 static int run_keyspace(const args_t *args)
 {
+    static const struct {
+        const char *verb;
+        int (*run)(const args_t *args, const char *name);
+    } actions[] = {{"create", create_keyspace}, {"alter", alter_keyspace}, {"delete", delete_keyspace}};
+    const char *name = args->operands[1];
     if (strcmp(args->operands[0], "copy") == 0)
         return keyspace_copy(args);
-    if (strcmp(args->operands[0], "create") == 0 && args->operand_count == 2)
-        return create_keyspace(args);
+    for (size_t i = 0; i < sizeof actions / sizeof actions[0] && args->operand_count == 2; i++) {
+        if (strcmp(args->operands[0], actions[i].verb) != 0)
+            continue;
+        if (!is_utf8_name(name, strlen(name)))
+            return fail(args, EXIT_USAGE, "a keyspace name must be UTF-8 without control characters");
+        return actions[i].run(args, name);
+    }
     return fail(args, EXIT_USAGE, "the operands must be %s; see: datacake help keyspace", args->command->operands);
 }
 
@@ -312,8 +365,12 @@ static const flag_t recover_flags[] = {
 
 static const flag_t keyspace_flags[] = {
     {"shards", "N", "The number of shards of the new keyspace, from 1 to 1024. It cannot change later. Default: 64."},
-    {"replicas", "N", "The number of nodes that store each shard, from 1 to 7. It cannot change later. Default: 3."},
-    {"confirm", NULL, "Accepts a copy even if its source has changed meanwhile, or its target awaits a restore."},
+    {"replicas", "N",
+     "The number of nodes that store each shard, from 1 to 7. create and alter also accept a number for each data "
+     "center, as in east=3,west=3. Default: 3."},
+    {"confirm", NULL,
+     "Accepts a copy even if its source has changed meanwhile, or its target awaits a restore. Lets "
+     "alter proceed while shards are moving."},
     OPERATION_FLAGS,
     {NULL, NULL, NULL},
 };
@@ -362,12 +419,14 @@ const command_t recover_command = {
 
 const command_t keyspace_command = {
     .name = "keyspace",
-    .operands = "create NAME | copy FROM TO",
+    .operands = "create NAME | alter NAME | delete NAME | copy FROM TO",
     .least = 2,
     .most = 3,
-    .summary = "create a sharded keyspace, of which each node stores only a part, or copy into one",
+    .summary = "create, change, delete or fill a sharded keyspace, of which each node stores only a part",
     .details =
-        "The keyspace must not have documents yet, and all nodes must be up. Other keyspaces need no creation.\n\n"
+        "create requires a name without documents, and all nodes must be up. Other keyspaces need no creation.\n\n"
+        "alter changes the number of replicas while the keyspace keeps serving. delete erases the keyspace with\n"
+        "all its data on all nodes, and cannot be undone.\n\n"
         "copy creates TO if necessary, and fills it with the documents, counters, collections and TTLs of\n"
         "FROM. Pause the writes to FROM first. TO rejects all requests until the copy is verified. If FROM and\n"
         "TO are equal, each node moves the documents that it stored before it knew that TO is sharded.",

@@ -52,6 +52,9 @@ static void print_store_shard(const json_t *shard)
     text_add(&notes, strcmp(state, "under_replicated") == 0 ? "under-replicated" : state);
     append_nodes(&notes, "; missing ", json_object_get(shard, "missing"));
     append_nodes(&notes, "; copying to ", json_object_get(shard, "incoming"));
+    if (json_array_size(json_object_get(shard, "incoming")) > 0 && number_of(shard, "bytes") > 0)
+        text_printf(&notes, " (%s of %s)", phrase_bytes(number_of(shard, "copied_bytes")).text,
+                    phrase_bytes(number_of(shard, "bytes")).text);
     append_nodes(&notes, "; erasing on ", json_object_get(shard, "former"));
     printf("%5lld %5lld-%-5lld  %-12s %11s  %s\n", number_of(shard, "number"),
            (long long)json_integer_value(json_array_get(slots, 0)),
@@ -80,9 +83,49 @@ static void print_uncounted(const json_t *shards)
         printf("The counts omit %zu of %zu shards, which are down.\n", count, json_array_size(shards));
 }
 
+static void print_counts(const json_t *keyspace)
+{
+    const char *name, *separator = "Each shard has ";
+    json_t *data_centers = json_object_get(keyspace, "data_centers"), *count;
+    json_object_foreach(data_centers, name, count)
+    {
+        printf("%s%s in %s", separator, phrase_count(json_integer_value(count), "replica").text, name);
+        separator = ", and ";
+    }
+    if (json_object_size(data_centers) > 0)
+        puts(".");
+    if (is_so(keyspace, "resizing"))
+        puts("Some shards still have the previous number of replicas.");
+}
+
+static void print_keyspace(const json_t *keyspace)
+{
+    const json_t *shards = json_object_get(keyspace, "shards"), *shard;
+    size_t i;
+    if (is_so(keyspace, "deleted")) {
+        printf("Keyspace %s is deleted. Its name is reserved until every node has erased its copies or is removed.\n\n",
+               text_of(keyspace, "name"));
+        return;
+    }
+    printf("Keyspace %s has %s in %s with %s each.\n", text_of(keyspace, "name"),
+           phrase_count(number_of(keyspace, "documents"), "document").text,
+           phrase_count((long long)json_array_size(shards), "shard").text,
+           phrase_count(number_of(keyspace, "replicas"), "replica").text);
+    if (number_of(keyspace, "bytes") > 0)
+        printf("Its keys and values have about %s.\n", phrase_bytes(number_of(keyspace, "bytes")).text);
+    print_counts(keyspace);
+    print_uncounted(shards);
+    printf("%5s %-11s  %-12s %11s  %s\n", "shard", "   slots", "replicas", "documents", "state");
+    json_array_foreach(shards, i, shard) print_store_shard(shard);
+    printf("\n");
+}
+
 static void advise_on_node(const json_t *node)
 {
     const long long id = number_of(node, "id");
+    if (is_so(node, "lacks_room"))
+        printf("A shard lacks a replica, but does not fit on the disk of node %lld. Free disk space, or add a node.\n",
+               id);
     if (!is_so(node, "responded") && is_so(node, "leaving") && number_of(node, "shards") > 0)
         printf("Node %lld is down, and its shards are not moving. Start the node, add a node in its data center, or "
                "run: datacake forget %lld\n",
@@ -91,20 +134,9 @@ static void advise_on_node(const json_t *node)
 
 static void print_store(const json_t *store)
 {
-    const json_t *keyspace, *item;
-    size_t i, k;
-    json_array_foreach(json_object_get(store, "keyspaces"), i, keyspace)
-    {
-        const json_t *shards = json_object_get(keyspace, "shards");
-        printf("Keyspace %s has %s in %s with %s each.\n", text_of(keyspace, "name"),
-               phrase_count(number_of(keyspace, "documents"), "document").text,
-               phrase_count((long long)json_array_size(shards), "shard").text,
-               phrase_count(number_of(keyspace, "replicas"), "replica").text);
-        print_uncounted(shards);
-        printf("%5s %-11s  %-12s %11s  %s\n", "shard", "   slots", "replicas", "documents", "state");
-        json_array_foreach(shards, k, item) print_store_shard(item);
-        printf("\n");
-    }
+    const json_t *item;
+    size_t i;
+    json_array_foreach(json_object_get(store, "keyspaces"), i, item) print_keyspace(item);
     printf("%5s %7s %11s %11s  %s\n", "node", "shards", "documents", "capacity", "state");
     json_array_foreach(json_object_get(store, "nodes"), i, item) print_store_node(item);
     printf("\n%s\n", is_so(store, "moves_pending") ? "Moves are pending." : "No move is pending.");

@@ -139,6 +139,8 @@ const route_t http_routes[] = {
     CLUSTER_OPERATION_ROUTE("/cluster/replicas", cluster_replicas),
     CLUSTER_OPERATION_ROUTE("/cluster/recover", cluster_recover),
     CLUSTER_OPERATION_ROUTE("/cluster/keyspaces", cluster_create_keyspace),
+    CLUSTER_OPERATION_ROUTE("/cluster/keyspaces/alter", cluster_alter_keyspace),
+    CLUSTER_OPERATION_ROUTE("/cluster/keyspaces/delete", cluster_delete_keyspace),
     {.path = "/cluster/verify-registers",
      .method = METHOD_POST,
      .access = CAKE_ACCESS_ADMIN,

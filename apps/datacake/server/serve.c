@@ -184,6 +184,7 @@ static int open_store(server_t *server)
     options.timeout_ms = server->timeout_ms;
     options.max_value_bytes = server->options.max_value_bytes;
     options.max_tombstones = server->options.max_tombstones;
+    options.move_bytes_per_s = server->options.move_bytes_per_s;
     options.capacity_bytes = server->capacity_mib << 20;
     options.machine_name = server->machine_name;
     options.tombstone_min_age_ms = server->max_process_mib != 0 ? 1000 : 0; /* Tombstones use a part of the limit. */

@@ -272,7 +272,9 @@ static int back_up_sharded_keyspaces(backup_t *backup)
                                  "the cluster has sharded keyspaces, so the backup requires the callback open");
     int err = cake_shard_export_open(backup->node, backup->options.is_canceled, backup->options.arg, &export,
                                      &backup->outcome);
-    err = err != 0 ? err : create_part(backup, "shards", &storage);
+    if (err != 0 || export == NULL) /* The last sharded keyspace may just have left the plan. */
+        return err;
+    err = create_part(backup, "shards", &storage);
     for (uint64_t number = 0;
          err == 0 && (err = cake_shard_export_next(export, &chunk, &backup->outcome)) == 0 && chunk.len > 0; number++)
         err = store_chunk(backup, storage, number, chunk);

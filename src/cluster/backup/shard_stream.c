@@ -28,7 +28,7 @@ struct cake_shard_export {
     uint64_t stream, number;
     uint64_t census;
     bool has_keyspaces;
-    size_t position; /* The export has reached this keyspace of the store's list. */
+    cake__sharded_t *keyspace; /* The export has reached this keyspace of the store's list. */
     unsigned shard;
     bool has_begun, has_ended;
     int err; /* After an error, the export cannot continue. */
@@ -36,12 +36,11 @@ struct cake_shard_export {
     cake__buf_t chunk;
 };
 
-/* The target of an unfinished copy stays unfinished in a backup. A later definition of a name hides an earlier one. */
+/* The target of an unfinished copy stays unfinished in a backup. A deleted keyspace stays deleted. */
 static bool is_omitted(const cake__transfer_t *transfer, cake__sharded_t *keyspace)
 {
     const uint64_t load = cake__transfer_load_of(transfer, keyspace);
-    return (load != 0 && (load & CAKE__LOAD_RESTORES) == 0) ||
-           cake__sharded_find(transfer->store, cake__slice_str(keyspace->definition.name)) != keyspace;
+    return load != 0 && (load & CAKE__LOAD_RESTORES) == 0;
 }
 
 /* A shard that cannot be read fails the backup before anything is copied. */
@@ -49,7 +48,7 @@ static int check_shards(cake__transfer_t *transfer)
 {
     cake_shard_export_t *exporter = CAKE_CONTAINER_OF(transfer, cake_shard_export_t, transfer);
     exporter->census = cake__sharded_census(transfer->store);
-    cake__sharded_t *keyspace = cake__sharded_first(transfer->store);
+    cake__sharded_t *keyspace = exporter->keyspace = cake__sharded_first(transfer->store);
     int err = 0;
     transfer->started_ns = cake__now_ns(transfer->node->env);
     exporter->stream = cake__wall_ms(transfer->node->env) << 16 | transfer->node->id;
@@ -108,23 +107,21 @@ static int add_page(cake_shard_export_t *exporter, cake__sharded_t *keyspace)
     if (!exporter->has_begun) {
         put_section(exporter, END, name);
         exporter->shard = 0;
-        exporter->position++;
+        exporter->keyspace = keyspace->next;
     }
     return 0;
 }
 
 static int add_sections(cake_shard_export_t *exporter)
 {
-    cake__sharded_t *keyspace = cake__sharded_first(exporter->transfer.store);
+    cake__sharded_t *keyspace = exporter->keyspace;
     if (cake__sharded_census(exporter->transfer.store) != exporter->census)
         return cake__outcome_say(&exporter->transfer.outcome, CAKE_ECONFLICT, CAKE__CENSUS_HAS_CHANGED);
-    for (size_t i = 0; i < exporter->position && keyspace != NULL; i++)
-        keyspace = keyspace->next;
     exporter->has_ended = keyspace == NULL;
     if (keyspace == NULL)
         put_section(exporter, LAST, "");
     else if (!exporter->has_begun && is_omitted(&exporter->transfer, keyspace))
-        exporter->position++;
+        exporter->keyspace = keyspace->next;
     else
         return add_page(exporter, keyspace);
     return 0;

@@ -64,7 +64,8 @@ static bool are_moves_stopped(const cake__assessment_t *assessment)
     return assessment->parts.registers != NULL && !cake__has_majority(assessment->parts.registers);
 }
 
-static void report_states(cake__assessment_t *assessment, const affected_t *unavailable, const affected_t *degraded)
+static void report_states(cake__assessment_t *assessment, const cake__planned_keyspace_t *keyspace,
+                          const affected_t *unavailable, const affected_t *degraded)
 {
     if (unavailable->tally.count > 0)
         cake__assessment_report(
@@ -79,12 +80,18 @@ static void report_states(cake__assessment_t *assessment, const affected_t *unav
         return;
     const cake__problem_t problem = {"shard_under_replicated", CAKE_SEVERITY_WARNING, .nodes = &degraded->missing};
     const unsigned replicas = degraded->tally.replicas;
-    if (degraded->missing.count == 0)
+    if (degraded->missing.count == 0 && keyspace->is_resizing)
+        cake__assessment_report(assessment, problem,
+                                "There are still fewer than %u replicas of %s, because the replica count was raised.\n"
+                                "To follow the copying, run: datacake shards",
+                                replicas, cake__phrase_shards(&degraded->tally).text);
+    else if (degraded->missing.count == 0)
         cake__assessment_report(
             assessment, problem,
-            "There are fewer than %u replicas of %s.\nAdd a node that has free space. To follow the "
+            "There are fewer than %u replicas of %s.\nAdd a node that has free space%s. To follow the "
             "copying, run: datacake shards",
-            replicas, cake__phrase_shards(&degraded->tally).text);
+            replicas, cake__phrase_shards(&degraded->tally).text,
+            keyspace->quota_count > 0 ? " in each data center that lacks replicas" : "");
     else if (degraded->irreplaceable.count > 0)
         cake__assessment_report(assessment, problem,
                                 "There are fewer than %u working replicas of %s, and no live node shares a data center "
@@ -165,7 +172,8 @@ static void check_keyspace(cake__assessment_t *assessment, const cake__sharded_t
             "Requests fail in %s, because a restore or a copy has not finished.\nIf that command is no "
             "longer running, run datacake restore --shards, or repeat datacake keyspace copy.",
             cake__phrase_shards(&by_state[CAKE_SHARD_LOADING].tally).text);
-    report_states(assessment, &by_state[CAKE_SHARD_UNAVAILABLE], &by_state[CAKE_SHARD_UNDER_REPLICATED]);
+    report_states(assessment, &keyspace->definition, &by_state[CAKE_SHARD_UNAVAILABLE],
+                  &by_state[CAKE_SHARD_UNDER_REPLICATED]);
     const cake__held_t *hidden = cake__keyspace_get(assessment->parts.store, cake__slice_str(name));
     if (hidden != NULL && cake_orswot_live(hidden->set) > 0)
         cake__assessment_report(
@@ -281,8 +289,10 @@ void cake__health_check_shards(cake__assessment_t *assessment)
     const cake_store_t *store = assessment->parts.store;
     if (store == NULL)
         return;
-    for (const cake__sharded_t *keyspace = store->sharded; keyspace != NULL; keyspace = keyspace->next)
-        check_keyspace(assessment, keyspace);
+    for (const cake__sharded_t *keyspace = store->sharded; keyspace != NULL; keyspace = keyspace->next) {
+        if (!cake__sharded_is_deleted(keyspace))
+            check_keyspace(assessment, keyspace);
+    }
     if (store->sharded != NULL)
         check_obstacles(assessment);
     check_closure(assessment);
@@ -318,7 +328,7 @@ static void check_survival(cake__assessment_t *assessment, const cake__store_sha
     cake__survival_t survival = {.voters = voters,
                                  .is_expected = cake__shard_suffices(shard, level, expected),
                                  .is_confirmed = cake__shard_suffices(shard, level, confirmed)};
-    /* A sharded keyspace cannot be deleted, so one that was dropped must not prevent rolling restarts forever. */
+    /* A keyspace that was dropped has nothing to lose, so it must not prevent rolling restarts. */
     const bool is_fragile = shard->keyspace->definition.replicas < CAKE__REDUNDANT_VOTERS;
     const bool is_dropped = shard->held->cleared_below != 0 && cake_orswot_live(shard->held->set) == 0;
     if (survival.is_confirmed || (is_fragile && is_dropped))
@@ -330,7 +340,8 @@ static void check_survival(cake__assessment_t *assessment, const cake__store_sha
              level == CAKE_LOCAL_QUORUM ? " in its data center" : "");
     survival.subject = subject;
     if (is_fragile)
-        survival.remedy = "A keyspace needs three replicas to survive a stop. Copy it to such a keyspace, and drop it.";
+        survival.remedy =
+            "A keyspace needs three replicas to survive a stop. Use datacake keyspace alter to add replicas.";
     add_members(&survival.absent, layout,
                 survival.is_expected ? expected & ~confirmed
                                      : (others & ~expected) | (scope & cake__layout_with(layout, CAKE__MEMBER_LOST)));

@@ -14,6 +14,7 @@ typedef struct {
     cake_copy_options_t options;
     cake__sharded_t *source; /* This is NULL for an unsharded keyspace. */
     cake__sharded_t *target;
+    cake__planned_keyspace_t existing; /* The target had this definition before the copy, or the member is zeroed. */
     uint64_t load;
     const char *local; /* If `source` is NULL, the copy reads the local keyspace with this name. */
 } copy_t;
@@ -112,19 +113,35 @@ static int move_hidden(copy_t *copy)
 
 /* ---- Another keyspace -------------------------------------------------------------------------------------------- */
 
+static int read_target(void *arg)
+{
+    copy_t *copy = arg;
+    if (copy->target != NULL)
+        copy->existing = copy->target->definition;
+    return 0;
+}
+
 static int create_target(copy_t *copy)
 {
-    const cake__planned_keyspace_t existing =
-        copy->target != NULL ? copy->target->definition : (cake__planned_keyspace_t){0};
+    const cake__planned_keyspace_t *existing = &copy->existing;
+    cake_data_center_replicas_t data_centers[CAKE__QUOTAS_MAX];
+    (void)cake__run_on_loop(copy->transfer.node->env, read_target, copy);
+    for (unsigned i = 0; i < existing->quota_count; i++)
+        data_centers[i] = (cake_data_center_replicas_t){existing->quotas[i].data_center, existing->quotas[i].replicas};
     cake_cluster_operation_t create = CAKE_CLUSTER_OPERATION_INIT;
     create.action = CAKE_CLUSTER_CREATE_KEYSPACE;
     create.keyspace = copy->options.to;
-    create.shards = copy->options.shards != 0 ? copy->options.shards : existing.shard_count;
-    create.count = copy->options.replicas != 0 ? copy->options.replicas : existing.replicas;
+    create.shards = copy->options.shards != 0 ? copy->options.shards : existing->shard_count;
+    create.count =
+        copy->options.replicas != 0 || existing->quota_count > 0 ? copy->options.replicas : existing->replicas;
+    create.data_centers = data_centers;
+    create.data_center_count = create.count == 0 ? existing->quota_count : 0;
     create.is_canceled = copy->options.is_canceled;
     create.arg = copy->options.arg;
     const int err = cake_cluster_operate(copy->transfer.node, &create, &copy->transfer.outcome);
     copy->target = cake__sharded_find(copy->transfer.store, cake__slice_str(copy->options.to));
+    if (err == 0 && copy->target == NULL)
+        return cake__outcome_say(&copy->transfer.outcome, CAKE_ECONFLICT, "keyspace %s was deleted", copy->options.to);
     return err;
 }
 

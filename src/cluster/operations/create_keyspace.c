@@ -1,7 +1,7 @@
 /* create_keyspace.c creates a sharded keyspace. A node that did not know the keyspace would store its documents
  * unsharded, so the operation requires all replicas of the store, and waits until each of them has stored the plan.
  * The planner closes the name on all nodes before it checks that the keyspace is empty (store/sharding/closure.h). */
-#include "cluster/operations/operation.h"
+#include "cluster/operations/replica_counts.h"
 #include "register/shard_planner.h"
 #include "register/voters.h"
 #include "store/documents/keyspace.h"
@@ -21,23 +21,10 @@ typedef struct {
 
 static int check_request(cake__operation_t *operation, const cake__planned_keyspace_t *wanted)
 {
-    const cake_slice_t name = cake__slice_str(wanted->name);
-    if (!cake__is_name(name, CAKE__SHARDED_NAME_MAX) || cake__is_shard_keyspace(name))
-        return cake__operation_say(operation, CAKE_EINVAL,
-                                   "the name of a sharded keyspace must have 1 to %u bytes of UTF-8 text",
-                                   CAKE__SHARDED_NAME_MAX);
     if (wanted->shard_count > CAKE__KEYSPACE_SHARDS_MAX)
         return cake__operation_say(operation, CAKE_EINVAL, "a keyspace can have 1 to %u shards, but not %u",
                                    CAKE__KEYSPACE_SHARDS_MAX, wanted->shard_count);
-    if (wanted->replicas > CAKE__SHARD_REPLICAS_MAX)
-        return cake__operation_say(operation, CAKE_EINVAL, "a shard can have 1 to %u replicas, but not %u",
-                                   CAKE__SHARD_REPLICAS_MAX, wanted->replicas);
-    if (operation->parts.store == NULL || operation->parts.registers == NULL ||
-        operation->parts.registers->options.store != operation->parts.store)
-        return cake__operation_say(
-            operation, CAKE_EINVAL,
-            "a sharded keyspace requires a store, and registers that were opened with that store");
-    return 0;
+    return cake__counts_check_request(operation);
 }
 
 static int check_room(cake__operation_t *operation, const cake__planned_keyspace_t *wanted)
@@ -68,10 +55,9 @@ static int check_room(cake__operation_t *operation, const cake__planned_keyspace
 static int check_nodes(cake__operation_t *operation, const cake__planned_keyspace_t *wanted)
 {
     cake_store_t *store = operation->parts.store;
-    const cake_registers_t *registers = operation->parts.registers;
     const bool is_patient = cake__now_ns(store->env) - operation->started_ns < PATIENCE_MS * CAKE_NS_PER_MS;
     char lacking[CAKE__LACKING_TEXT];
-    unsigned count = !cake__is_departing(registers, store->node->id), joining = cake__own_disk(store) == 0;
+    unsigned joining = cake__own_disk(store) == 0;
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
         const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
@@ -80,19 +66,14 @@ static int check_nodes(cake__operation_t *operation, const cake__planned_keyspac
                                        "node %u is down, but every node must learn of a sharded keyspace; start that "
                                        "node, or remove it with datacake forget",
                                        peer->node_id);
-        count += peer->is_replica && !cake__is_departing(registers, peer->node_id);
         joining += peer->is_replica != cake__peer_is_there(peer);
     }
     if (joining > 0 && is_patient)
         return cake__operation_wait(operation, "waiting for nodes to join the cluster");
     if (cake__replicas_lack(store, CAKE__FEATURE_STORE_SHARDS, lacking))
         return cake__operation_say(operation, CAKE_EVERSION, "%s", lacking);
-    if (count < wanted->replicas)
-        return cake__operation_say(operation, CAKE_ENOTENOUGHNODES,
-                                   "each shard of keyspace %s would need %u replicas, but the cluster has only %u %s; "
-                                   "add nodes, or choose fewer replicas",
-                                   wanted->name, wanted->replicas, count, count == 1 ? "node" : "nodes");
-    return 0;
+    const int err = wanted->quota_count > 0 ? cake__counts_check_versions(operation) : 0;
+    return err != 0 ? err : cake__counts_check_nodes(operation, wanted);
 }
 
 /* The surveys of the planner tell the nodes about the plan, and tell this node who has stored it. */
@@ -111,9 +92,10 @@ static int await_nodes(cake__operation_t *operation, const cake__planned_keyspac
         cake__shard_planner_create(operation->parts.registers, keyspace);
         return cake__operation_wait(operation, "waiting for node %u to store the new keyspace", lagging);
     }
-    return cake__operation_say(operation, 0, "keyspace %s has %u %s with %u %s each", keyspace->name,
-                               keyspace->shard_count, keyspace->shard_count == 1 ? "shard" : "shards",
-                               keyspace->replicas, keyspace->replicas == 1 ? "replica" : "replicas");
+    (void)cake__operation_say(operation, 0, "keyspace %s has %u %s with %s", keyspace->name, keyspace->shard_count,
+                              keyspace->shard_count == 1 ? "shard" : "shards", cake__phrase_counts(keyspace).text);
+    cake__counts_warn(operation, keyspace);
+    return 0;
 }
 
 static bool may_take_effect(const cake__operation_t *operation, const cake_registers_t *registers)
@@ -127,14 +109,20 @@ static int step(cake__operation_t *operation)
 {
     creation_t *creation = operation->state;
     const cake_cluster_operation_t *request = &operation->request;
-    cake__planned_keyspace_t wanted = {.replicas = request->count != 0 ? request->count : DEFAULT_REPLICAS,
-                                       .shard_count = request->shards != 0 ? request->shards : DEFAULT_SHARDS};
+    cake__planned_keyspace_t wanted = operation->counts;
+    wanted.replicas = wanted.replicas != 0 ? wanted.replicas : DEFAULT_REPLICAS;
+    wanted.shard_count = request->shards != 0 ? request->shards : DEFAULT_SHARDS;
     memcpy(wanted.name, operation->keyspace, sizeof wanted.name);
     int result = check_request(operation, &wanted);
     if (result != 0)
         return result;
     const cake__sharded_t *existing = cake__sharded_find(operation->parts.store, cake__slice_str(wanted.name));
-    creation->is_in_plan = existing != NULL && existing->definition.replicas == wanted.replicas &&
+    if (existing != NULL && cake__sharded_is_deleted(existing))
+        return cake__operation_say(operation, CAKE_ECONFLICT,
+                                   "an earlier keyspace %s is still being deleted; to wait for that, run: datacake "
+                                   "keyspace delete %s",
+                                   wanted.name, wanted.name);
+    creation->is_in_plan = existing != NULL && cake__keyspace_has_counts(&existing->definition, &wanted) &&
                            existing->definition.shard_count == wanted.shard_count;
     creation->has_wished &= existing == NULL;
     if (creation->is_in_plan)

@@ -2,6 +2,7 @@
 #include "cluster/operations/operation.h"
 
 #include "base/map.h"
+#include "cluster/operations/replica_counts.h"
 #include "node/features.h"
 #include "register/view.h"
 
@@ -239,6 +240,10 @@ static const cake__cluster_action_t *find_action(cake_cluster_action_t action)
         return &cake__cluster_recover;
     case CAKE_CLUSTER_CREATE_KEYSPACE:
         return &cake__cluster_create_keyspace;
+    case CAKE_CLUSTER_ALTER_KEYSPACE:
+        return &cake__cluster_alter_keyspace;
+    case CAKE_CLUSTER_DELETE_KEYSPACE:
+        return &cake__cluster_delete_keyspace;
     case CAKE_CLUSTER_PAUSE_MOVES:
         return &cake__cluster_pause;
     case CAKE_CLUSTER_RESUME_MOVES:
@@ -296,6 +301,8 @@ static int start_operation(void *arg)
     if (request.keyspace != NULL) /* A name that is cut here is still too long for a sharded keyspace. */
         (void)snprintf(operation->keyspace, sizeof operation->keyspace, "%s", request.keyspace);
     operation->request.keyspace = operation->keyspace;
+    cake__counts_read(&request, &operation->counts);
+    operation->request.data_centers = NULL;
     all->count++;
     cake__timer_arm_ms(node->env, &operation->tick, 0);
     return 0;

@@ -7,7 +7,7 @@
 #define CAKE_CLUSTER_OPERATIONS_OPERATION_H
 
 #include "cluster/cluster.h"
-#include "store/sharding/plan.h"
+#include "store/sharding/marks.h"
 
 #define CAKE__OPERATIONS_MAX     64u
 #define CAKE__OPERATION_LINE_MAX 1024u /* A line of a message has fewer bytes. */
@@ -27,7 +27,8 @@ typedef struct cake__cluster_action {
 } cake__cluster_action_t;
 
 extern const cake__cluster_action_t cake__cluster_wait, cake__cluster_forget, cake__cluster_replicas,
-    cake__cluster_recover, cake__cluster_create_keyspace, cake__cluster_pause, cake__cluster_resume;
+    cake__cluster_recover, cake__cluster_create_keyspace, cake__cluster_alter_keyspace, cake__cluster_delete_keyspace,
+    cake__cluster_pause, cake__cluster_resume;
 
 struct cake__operation {
     cake_node_t *node;
@@ -38,8 +39,10 @@ struct cake__operation {
      * it may have missed a node. */
     uint64_t members_ns;
     void *state;
-    /* The confirmation of this operation covers the shards of keyspaces with these numbers (shard_removal.c). */
-    uint64_t accepted_shards[CAKE__PLAN_SHARDS_MAX / 64];
+    /* The confirmation of this operation covers these shards of keyspaces (shard_removal.c). */
+    cake__shard_marks_t accepted_shards;
+    cake__planned_keyspace_t
+        counts;             /* These are the counts of the request. Invalid quotas leave them without replicas. */
     uint64_t reports_ns;    /* The latest wait for the reports of the stores began at this time, unless it is 0. */
     bool has_store_reports; /* All live stores have responded since that wait began. */
     uint16_t silent_store;  /* The report of this live node was missing in the latest survey. It may be 0. */

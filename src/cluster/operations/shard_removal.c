@@ -4,7 +4,6 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-#include "base/bits.h"
 #include "cluster/operations/sentence.h"
 #include "register/shard_planner.h"
 #include "store/replicas/features.h"
@@ -31,26 +30,45 @@ static cake__host_intent_t intent_at(const cake__cluster_parts_t *parts, const c
 
 /* ---- A running node ---------------------------------------------------------------------------------------------- */
 
+/* Returns whether the keyspace has a quota in the zone that these members do not use up. `added` further replicas have
+ * been found for the zone. */
+static bool has_free_quota(const cake__store_shard_t *shard, cake__members_t members, uint32_t zone, unsigned added)
+{
+    const cake__planned_keyspace_t *keyspace = &shard->keyspace->definition;
+    return keyspace->quota_count == 0 ||
+           cake__members_count(members & cake__layout_in_zone(&shard->layout, zone)) + added <
+               cake__keyspace_quota(keyspace, zone);
+}
+
 /* Returns the number of other nodes that keep the shard or could take it. */
 static unsigned count_hosts(cake__shard_drain_t *drain, const cake__cluster_parts_t *parts,
                             const cake__store_survey_t *survey, const cake__store_shard_t *shard)
 {
     const cake__members_t voters = cake__layout_voters(&shard->layout);
     const uint16_t node_id = drain->operation->request.node_id;
-    unsigned count = 0;
+    cake__members_t staying = 0;
     for (unsigned i = 0; i < shard->layout.count; i++)
-        count += cake__members_have(voters, i) && shard->layout.members[i].node_id != node_id &&
-                 intent_at(parts, shard, i) == CAKE__HOST_STAYS;
+        staying |= shard->layout.members[i].node_id != node_id && intent_at(parts, shard, i) == CAKE__HOST_STAYS
+                       ? voters & 1u << i
+                       : 0;
+    uint32_t zones[CAKE__QUOTA_REPLICAS_MAX];
+    const unsigned kept = cake__members_count(staying);
+    unsigned count = kept;
     for (size_t i = 0; i < survey->count && count < shard->keyspace->definition.replicas; i++) {
         const uint16_t id = survey->nodes[i].node_id;
         if (id == node_id || (cake__layout_find(&shard->layout, id) & voters) != 0)
             continue;
         const cake__shard_host_t host =
             cake__shard_planner_host(parts->registers, survey, cake__peer_find(parts->store, id));
-        if (host.intent == CAKE__HOST_STAYS && host.report != NULL && host.report->is_full)
+        unsigned added = 0;
+        for (unsigned k = kept; k < count; k++)
+            added += zones[k] == host.zone;
+        if (host.intent != CAKE__HOST_STAYS || host.report == NULL || !has_free_quota(shard, staying, host.zone, added))
+            continue;
+        if (host.report->is_full)
             drain->full_node = id;
         else
-            count += host.intent == CAKE__HOST_STAYS && host.report != NULL;
+            zones[count++] = host.zone;
     }
     return count;
 }
@@ -211,7 +229,8 @@ static bool needs_confirmation(const cake__cluster_parts_t *parts, const cake__s
 {
     const cake__layout_t *layout = &shard->layout;
     const cake__members_t voters = cake__layout_voters(layout), survivors = surviving_voters(parts, shard);
-    return shard->keyspace->definition.replicas > 1 && cake__layout_needs_confirmation(layout, survivors) &&
+    return !cake__keyspace_is_unreplicated(&shard->keyspace->definition) &&
+           cake__layout_needs_confirmation(layout, survivors) &&
            (layout->phase == CAKE__SHARD_STABLE || survivors != voters);
 }
 
@@ -316,7 +335,8 @@ static bool say_losses(cake__operation_t *operation, int node_id, loss_t loss)
         const cake__store_shard_t *shard = parts->store->sharding->shards[number];
         const loss_t actual = loss_of(parts, shard, node_id);
         if (operation->request.confirm)
-            cake__bits_set(operation->accepted_shards, number, actual != LOSES_NOTHING);
+            cake__marks_set(&operation->accepted_shards, &shard->keyspace->definition, shard->index,
+                            actual != LOSES_NOTHING);
         if (actual == loss) {
             lost.has[shard->index] = has_losses = true;
             lost.size.documents += shard->size.documents;
@@ -395,16 +415,17 @@ bool cake__shards_await_replacement(cake__operation_t *operation, uint16_t node_
         const cake__store_shard_t *shard = operation->parts.store->sharding->shards[number];
         const cake__layout_t *layout = &shard->layout;
         if (needs_confirmation(&operation->parts, shard)) {
-            if (!cake__bits_have(operation->accepted_shards, number) || awaits_survivor(&operation->parts, shard))
+            if (!cake__marks_have(&operation->accepted_shards, &shard->keyspace->definition, shard->index) ||
+                awaits_survivor(&operation->parts, shard))
                 continue;
-            cake__shard_planner_open(operation->parts.registers, number);
+            cake__shard_planner_open(operation->parts.registers, shard);
             cake__shard_tally_add(&replacing, shard);
             continue;
         }
         /* The confirmation for a majority must not cover a later loss of the survivors. */
         if (cake__layout_with(layout, CAKE__MEMBER_CONFIRMED) != 0)
-            cake__bits_set(operation->accepted_shards, number, false);
-        cake__shard_planner_keep_closed(operation->parts.registers, number);
+            cake__marks_set(&operation->accepted_shards, &shard->keyspace->definition, shard->index, false);
+        cake__shard_planner_keep_closed(operation->parts.registers, shard);
         cake__members_t removed = 0;
         for (unsigned i = 0; i < layout->count; i++)
             removed |= intent_at(&operation->parts, shard, i) == CAKE__HOST_REMOVED ? 1u << i : 0;

@@ -128,6 +128,11 @@ const cake__flag_t cake__flags[] = {
      "While a keyspace has more tombstones than this, a replica that is down is removed from the cluster after one "
      "minute instead of 24 hours, so that they can be purged.",
      .fallback = "4000000", .least = 1, .most = UINT64_C(1) << 40, .kind = CAKE__FLAG_OPTION},
+    {"keyspace-move-mib", "N",
+     "The maximum amount per second, in MiB, that a node copies of the shards of keyspaces that move to it. The value "
+     "0 "
+     "sets no limit.",
+     .fallback = "0", .least = 0, .most = 1u << 20, .kind = CAKE__FLAG_OPTION},
     {"max-value-mib", "N",
      "The maximum size of a value, in MiB. Only the strings of consistent databases can exceed 46.", .fallback = "16",
      .least = 1, .most = CAKE_REDIS_STRING_MAX >> 20, .kind = CAKE__FLAG_OPTION, .redis_names = {"proto-max-bulk-len"}},

@@ -73,6 +73,8 @@ bool cake__flag_read_option(const cake__flag_t *flag, const char *text, cake__cl
         options->replace_after_ms = options->replace_replicas_after_ms = number * 1000;
     else if (is_named(flag, "max-tombstones"))
         options->max_tombstones = number;
+    else if (is_named(flag, "keyspace-move-mib"))
+        options->move_bytes_per_s = number << 20;
     else if (is_named(flag, "redis-script-timeout-ms"))
         options->port.script_timeout_ms = number;
     else
@@ -87,6 +89,8 @@ void cake__flag_format_option(const cake__flag_t *flag, const cake__cluster_opti
         (void)snprintf(out, CAKE__FLAG_RULE_TEXT, "%s", options->has_manual_voters ? "manual" : "auto");
     else if (is_named(flag, "max-tombstones"))
         (void)snprintf(out, CAKE__FLAG_RULE_TEXT, "%llu", (unsigned long long)options->max_tombstones);
+    else if (is_named(flag, "keyspace-move-mib"))
+        (void)snprintf(out, CAKE__FLAG_RULE_TEXT, "%.10g", (double)options->move_bytes_per_s / (1u << 20));
     else if (is_named(flag, "max-value-mib"))
         (void)snprintf(out, CAKE__FLAG_RULE_TEXT, "%.10g", (double)options->max_value_bytes / (1u << 20));
     else if (is_named(flag, "redis-script-timeout-ms"))

@@ -20,7 +20,7 @@ static int decide(void *arg)
         if (!needs_decision(node, shard))
             continue;
         if (!cake__shard_is_set_aside(shard)) {
-            cake__shard_planner_open(node->registers, number);
+            cake__shard_planner_open(node->registers, node->store->sharding->shards[number]);
         } else if (cake__keyspace_is_idle(shard->held)) {
             (void)cake__keyspace_discard(shard->held);
         }

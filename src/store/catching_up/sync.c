@@ -31,8 +31,8 @@
 /* A session as receiver. If an answer brings documents, and nothing is compared, the next answer is asked for before
  * this one is staged, so that both nodes work at the same time. It is kept in `ahead` until the task has ended.
  *
- * Invariants: at most one of `task`, `step` and `reading` is under way, and always one of these or a call. If a pull
- * ends while its call is under way (has_ended), it ignores the answer, and is freed then. */
+ * Invariants: at most one of `task`, `step`, `reading` and `pause` is under way, and always one of these or a call.
+ * If a pull ends while its call is under way (has_ended), it ignores the answer, and is freed then. */
 typedef struct cake__store_pull {
     cake__task_t task; /* first */
     cake_store_t *store;
@@ -55,6 +55,7 @@ typedef struct cake__store_pull {
     cake_work_t reading;  /* of rows of ours (reissues.h) */
     int reading_err;
     cake_post_t step; /* submits the task in another turn; in a repair also for the next piece that needs no message */
+    cake_timer_t pause; /* This timer is armed while the throttle delays the next request. */
 } pull_t;
 
 static void end_pull(pull_t *pull, const char *problem);
@@ -250,6 +251,18 @@ static void take_place(pull_t *pull)
     pull->has_place = true;
 }
 
+/* Returns true if the throttle delays the next request. */
+static bool pauses(pull_t *pull)
+{
+    const uint64_t pause_ms = cake__throttle_pause_ms(pull->keyspace);
+    if (pause_ms == 0)
+        return false;
+    if (cake__receiver_phase(pull->receiver) != CAKE__PHASE_OPENING)
+        give_sign(pull);
+    cake__timer_arm_ms(pull->store->env, &pull->pause, pause_ms);
+    return true;
+}
+
 /* What follows when an answer has been staged completely. */
 static void go_on(pull_t *pull)
 {
@@ -266,9 +279,15 @@ static void go_on(pull_t *pull)
     } else if (ahead != NULL) {
         pull->ahead = NULL;
         take_answer(pull, ahead);
-    } else if (!pull->is_asking && (phase == CAKE__PHASE_OPENING ? send_hello(pull) : ask_next(pull)) != 0) {
+    } else if (!pull->is_asking && !pauses(pull) &&
+               (phase == CAKE__PHASE_OPENING ? send_hello(pull) : ask_next(pull)) != 0) {
         end_pull(pull, "cannot request the next chunk");
     }
+}
+
+static void end_pause(void *pull)
+{
+    go_on(pull);
 }
 
 static void finish_answer(cake__task_t *task, int err)
@@ -303,7 +322,8 @@ static bool may_ask_ahead(const pull_t *pull)
 {
     cake__session_mode_t mode = cake__receiver_mode(pull->receiver);
     bool compares = mode != CAKE__MODE_JOIN && mode != CAKE__MODE_DELTA;
-    return !compares && pull->answer.has_chunk && !pull->answer.has_fin && !pull->is_yielding;
+    return !compares && pull->answer.has_chunk && !pull->answer.has_fin && !pull->is_yielding &&
+           !cake__throttle_applies(pull->keyspace);
 }
 
 /* A delta loses nothing when it ends between two parts. So it gives way to another source, which may be nearer. */
@@ -346,8 +366,13 @@ static void take_answer(pull_t *pull, cake_reply_t *reply)
     }
     cake__peer_heard(store, &hail);
     take_stamps(store, &hail, &pull->answer);
-    for (size_t i = 0; i < pull->answer.chunk.count; i++)
+    size_t bytes = 0;
+    for (size_t i = 0; i < pull->answer.chunk.count; i++) {
         pull->answer.values[i].origin = &pull->origin;
+        bytes += pull->answer.values[i].key.len + pull->answer.values[i].value.len;
+    }
+    if (cake__throttle_applies(pull->keyspace))
+        cake__throttle_charge(store, bytes);
     pull->origin.token = pull->answer.has_welcome ? pull->answer.welcome.token : pull->token;
     pull->reply = reply;
     pull->is_staging = true;
@@ -445,6 +470,7 @@ int cake__pull_start(cake__held_t *keyspace, cake__want_source_t *source)
     pull->source = source;
     pull->node_id = source->node_id;
     pull->step = (cake_post_t){.fn = on_step, .arg = pull};
+    pull->pause = CAKE_TIMER_INIT(end_pause, pull);
     pull->began_ns = cake__now_ns(store->env);
     pull->task =
         (cake__task_t){.keyspace = keyspace, .stage = stage_answer, .finish = finish_answer, .origin = &pull->origin};
@@ -460,7 +486,7 @@ int cake__pull_start(cake__held_t *keyspace, cake__want_source_t *source)
     store->wants->pulls_running++;
     if (!cake__node_understands(store->node, pull->node_id, CAKE__FEATURE_LONG_PARTS))
         take_place(pull);
-    err = send_hello(pull);
+    err = pauses(pull) ? 0 : send_hello(pull);
     if (err != 0)
         end_pull(pull, cake_strerror(err));
     return 0;

@@ -19,6 +19,7 @@
 #include "base/heap.h"
 #include "base/list.h"
 #include "crdt/context.h"
+#include "store/catching_up/throttle.h"
 #include "store/store.h"
 
 struct cake__held;
@@ -68,6 +69,7 @@ typedef struct cake__wants {
     uint32_t pulls_running;
     uint64_t next_session_id;
     uint64_t stuck_told_ns; /* when it was last logged that sessions with a node keep failing; 0: never */
+    cake__throttle_t throttle;
 } cake__wants_t;
 
 void cake__wants_free(struct cake__held *keyspace);

@@ -230,6 +230,15 @@ void cake__keyspace_unlist(cake__held_t *keyspace)
     cake__list_remove(&keyspace->changed_link);
 }
 
+void cake__keyspace_relist(cake__held_t *keyspace)
+{
+    CAKE_ASSERT(keyspace->is_unlisted && keyspace->shard == NULL && !keyspace->is_erasing);
+    keyspace->is_unlisted = false;
+    keyspace->changed_version = 0;
+    cake__orswot_set_joined(keyspace->set, keyspace->store->is_joined);
+    cake__keyspace_committed(keyspace);
+}
+
 void cake__keyspace_buried(cake__held_t *keyspace)
 {
     bool has_tombstones = cake_orswot_tombstones(keyspace->set) > 0;

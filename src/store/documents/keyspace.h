@@ -64,6 +64,8 @@ struct cake__held {
     cake__purging_t purging;
     const cake__replica_set_t *replica_set;
     struct cake__store_shard *shard; /* This is set if the keyspace is a shard of the plan (sharding/shards.h). */
+    cake__held_t *first_shard;       /* If `shard` is set, this is the copy of shard 0 of the same keyspace. */
+    uint64_t tombstone_sum;          /* cake__purges_are_full adds up the shards of a keyspace in its first shard. */
     /* A shard, or a keyspace that a sharded keyspace hides, is no part of the digest, the pulses and the lists. Its
      * changed_version is UINT64_MAX, so that equal digests prove nothing about it. */
     bool is_unlisted;
@@ -94,6 +96,8 @@ static inline cake__held_t *cake__keyspace_get(cake_store_t *store, cake_slice_t
  * the name of a sharded keyspace, and for a shard that the plan does not list. */
 int cake__keyspace_for_peer(cake_store_t *store, cake_slice_t name, cake__held_t **out);
 void cake__keyspace_unlist(cake__held_t *keyspace);
+/* Makes a hidden keyspace an ordinary one again, after the sharded keyspace with its name has left the plan. */
+void cake__keyspace_relist(cake__held_t *keyspace);
 void cake__keyspace_free(cake__held_t *keyspace);
 int cake__keyspaces_load(cake_store_t *store); /* before the loop knows the store; on any thread, but only one */
 void cake__keyspace_committed(cake__held_t *keyspace); /* after a commit, which may have changed C */

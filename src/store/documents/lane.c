@@ -14,6 +14,7 @@
 
 #include "crdt/clearing.h"
 #include "hlc/classes.h"
+#include "store/common/router.h"
 #include "store/documents/expiry.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/lease.h"
@@ -194,7 +195,8 @@ static int add_identity(cake__commit_lane_t *lane)
     cake__meta_piece_t piece = {.name_at = lane->scratch.len, .name_len = strlen(CAKE__IDENTITY_META)};
     cake__put_bytes(&lane->scratch, CAKE__IDENTITY_META, piece.name_len);
     piece.value_at = lane->scratch.len;
-    cake__put_identity(lane->store, lane->store->sharded != NULL ? CAKE__STORE_FORMAT : 2, &lane->scratch);
+    const bool has_plan = lane->store->router->plan_version(lane->store) != 0;
+    cake__put_identity(lane->store, has_plan ? CAKE__STORE_FORMAT : 2, &lane->scratch);
     piece.value_len = lane->scratch.len - piece.value_at;
     return lane->scratch.err != 0 ? lane->scratch.err : add_piece(lane, piece);
 }

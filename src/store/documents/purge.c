@@ -162,12 +162,22 @@ static uint64_t idle_ms(const cake__held_t *keyspace)
     return cake__min_u64(delay_ms, cake__min_u64(IDLE_MAX_MS, keyspace->store->options.hole_age_ms));
 }
 
+/* The shards of a keyspace share one limit, and therefore one sum. */
+static uint64_t *tombstone_sum_of(cake__held_t *keyspace)
+{
+    return &(keyspace->shard != NULL ? keyspace->first_shard : keyspace)->tombstone_sum;
+}
+
 bool cake__purges_are_full(const cake_store_t *store)
 {
     CAKE_LIST_FOR_EACH(link, &store->purges->with_tombstones)
     {
-        const cake__held_t *keyspace = CAKE_CONTAINER_OF(link, cake__held_t, tombstone_link);
-        if (cake_orswot_tombstones(keyspace->set) > store->options.max_tombstones)
+        *tombstone_sum_of(CAKE_CONTAINER_OF(link, cake__held_t, tombstone_link)) = 0;
+    }
+    CAKE_LIST_FOR_EACH(link, &store->purges->with_tombstones)
+    {
+        cake__held_t *keyspace = CAKE_CONTAINER_OF(link, cake__held_t, tombstone_link);
+        if ((*tombstone_sum_of(keyspace) += cake_orswot_tombstones(keyspace->set)) > store->options.max_tombstones)
             return true;
     }
     return cake__memory_has_tombstones(store->storage, CAKE__MANY_TOMBSTONES_PERCENT);

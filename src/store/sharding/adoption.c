@@ -17,6 +17,7 @@
 #include "store/sharding/levels.h"
 #include "store/sharding/lineage.h"
 #include "store/sharding/poll.h"
+#include "store/sharding/sampling.h"
 #include "store/sharding/sizes.h"
 #include "store/sharding/survey.h"
 #include "store/wire/wire.h"
@@ -32,6 +33,7 @@ typedef struct {
     cake__eraser_t eraser;
     cake__capacity_t capacity;
     cake__sizes_t sizes;
+    cake__sampler_t sampler;
 } parts_t;
 
 /* ---- Storing ----------------------------------------------------------------------------------------------------- */
@@ -113,29 +115,43 @@ static int init_shard(cake_store_t *store, cake__sharded_t *keyspace, unsigned i
     return cake__keyspace_find(store, cake__slice_str(shard->name), true, &shard->held);
 }
 
+static void free_keyspace(cake_store_t *store, cake__sharded_t *keyspace)
+{
+    for (unsigned i = 0; i < keyspace->definition.shard_count; i++)
+        cake__member_progress_reset(&keyspace->shards[i]);
+    cake__free(store->alloc, keyspace);
+}
+
 static void free_keyspaces(cake_store_t *store, cake__sharded_t *first, const cake__sharded_t *end)
 {
     for (cake__sharded_t *next; first != end; first = next) {
         next = first->next;
-        for (unsigned i = 0; i < first->definition.shard_count; i++)
-            cake__member_progress_reset(&first->shards[i]);
-        cake__free(store->alloc, first);
+        free_keyspace(store, first);
     }
 }
 
-/* Finds the keyspace, or adds it to the front of the list *added. Only a recovery can reuse a name with another count
- * of shards, and the later definition then hides the earlier one. */
-static int find_shards(cake_store_t *store, const cake__planned_keyspace_t *definition, cake__sharded_t **added,
-                       cake__store_shard_t **shards)
+/* A name is reused after a deletion, or after a recovery has lost the end of a creation. In the second case, the
+ * keyspace keeps its documents if it has the same count of shards. */
+static bool is_same_keyspace(const cake__planned_keyspace_t *known, const cake__store_plan_t *plan,
+                             const cake__planned_keyspace_t *definition)
+{
+    return definition != NULL && known->shard_count == definition->shard_count &&
+           (known->created == definition->created || plan->renumbered < known->created);
+}
+
+/* Finds the keyspace, or adds it to the front of the list *added. */
+static int find_shards(cake_store_t *store, const cake__store_plan_t *plan, const cake__planned_keyspace_t *definition,
+                       cake__sharded_t **added, cake__store_shard_t **shards)
 {
     cake__sharded_t *keyspace = cake__sharded_find(store, cake__slice_str(definition->name));
-    const bool is_new = keyspace == NULL || keyspace->definition.shard_count != definition->shard_count;
+    const bool is_new = keyspace == NULL || !is_same_keyspace(&keyspace->definition, plan, definition);
     if (is_new) {
         keyspace =
             cake__calloc(store->alloc, 1, sizeof *keyspace + definition->shard_count * sizeof(cake__store_shard_t));
         if (keyspace == NULL)
             return CAKE_ENOMEM;
         keyspace->definition = *definition;
+        keyspace->serial = ++store->sharding->serial;
         keyspace->next = *added;
         *added = keyspace;
     }
@@ -163,10 +179,14 @@ static int learn_members(cake_store_t *store, const cake__store_plan_t *plan)
  * replica might never succeed, so the next polls plan all sessions again. */
 static void change_layout(cake__store_shard_t *shard, const cake__layout_t *layout)
 {
+    const bool was_stable = shard->layout.phase == CAKE__SHARD_STABLE, is_stable = layout->phase == CAKE__SHARD_STABLE;
+    shard->keyspace->moves.started += was_stable && !is_stable;
+    shard->keyspace->moves.ended += !was_stable && is_stable;
     if (shard->layout.epoch != 0)
         cake__shard_log_change(shard, layout);
     cake__lineage_follow(shard, layout);
     shard->held->shard = shard;
+    shard->held->first_shard = shard->keyspace->shards[0].held;
     shard->held->replica_set = &cake__shard_members;
     shard->layout = *layout;
     cake__member_progress_reset(shard);
@@ -190,6 +210,48 @@ static void follow_closure(cake_store_t *store, const cake__closure_t *closure)
     sharding->closure = *closure;
 }
 
+/* The copies that this node still has become orphans (erase.h). Only a node that has missed the deletion has any. */
+static void remove_keyspace(cake_store_t *store, cake__sharded_t *keyspace)
+{
+    cake__log(store->log, CAKE_LOG_INFO, "the sharded keyspace %s no longer exists", keyspace->definition.name);
+    keyspace->is_removed = true;
+    keyspace->next_removed = store->sharding->removed;
+    store->sharding->removed = keyspace;
+    store->sharding->eraser->may_have_orphans = true;
+    for (unsigned i = 0; i < keyspace->definition.shard_count; i++) {
+        cake__store_shard_t *shard = &keyspace->shards[i];
+        change_layout(shard, &(cake__layout_t){.epoch = store->sharding->version, .load = CAKE__LOAD_DELETED});
+        shard->held->shard = NULL;
+        shard->held->replica_set = store->all_nodes;
+    }
+    cake__held_t *hidden = cake__keyspace_get(store, cake__slice_str(keyspace->definition.name));
+    if (hidden != NULL && hidden->is_unlisted && !hidden->is_erasing)
+        cake__keyspace_relist(hidden);
+}
+
+/* Publishes the list, and unlinks the keyspaces that the plan lacks. Other threads may be walking the list. */
+static void follow_keyspaces(cake_store_t *store, const cake__store_plan_t *plan, cake__sharded_t *first)
+{
+    cake__sharded_t *kept = NULL;
+    __atomic_store_n(&store->sharded, first, __ATOMIC_RELEASE);
+    for (cake__sharded_t *keyspace = first; keyspace != NULL; keyspace = keyspace->next) {
+        const cake__planned_keyspace_t *definition = cake__store_plan_find(plan, keyspace->definition.name);
+        if (is_same_keyspace(&keyspace->definition, plan, definition)) {
+            cake__keyspace_set_counts(&keyspace->definition, definition);
+            keyspace->definition.is_resizing = definition->is_resizing;
+            keyspace->definition.first = definition->first;
+            keyspace->definition.created = definition->created;
+            kept = keyspace;
+            continue;
+        }
+        if (kept != NULL)
+            kept->next = keyspace->next;
+        else
+            __atomic_store_n(&store->sharded, (cake__sharded_t *)keyspace->next, __ATOMIC_RELEASE);
+        remove_keyspace(store, keyspace);
+    }
+}
+
 /* A request that finds a new keyspace runs on this thread, and so only after the layouts are in place. */
 static void follow(cake_store_t *store, const cake__store_plan_t *plan, cake__sharded_t *keyspaces,
                    cake__store_shard_t **shards)
@@ -200,8 +262,9 @@ static void follow(cake_store_t *store, const cake__store_plan_t *plan, cake__sh
     sharding->shards = shards;
     sharding->shard_count = plan->layout_count;
     sharding->version = plan->version;
+    sharding->renumbered = plan->renumbered;
     follow_closure(store, &plan->closure);
-    __atomic_store_n(&store->sharded, keyspaces, __ATOMIC_RELEASE);
+    follow_keyspaces(store, plan, keyspaces);
     for (size_t i = 0; i < plan->keyspace_count; i++) {
         cake__held_t *hidden = cake__keyspace_get(store, cake__slice_str(plan->keyspaces[i].name));
         if (hidden == NULL)
@@ -228,7 +291,7 @@ static int take_plan(cake_store_t *store, cake_slice_t bytes)
     cake__put_bytes(&copy, bytes.data, bytes.len);
     err = shards == NULL || copy.err != 0 ? CAKE_ENOMEM : learn_members(store, &plan);
     for (size_t i = 0; err == 0 && i < plan.keyspace_count; i++)
-        err = find_shards(store, &plan.keyspaces[i], &keyspaces, shards);
+        err = find_shards(store, &plan, &plan.keyspaces[i], &keyspaces, shards);
     if (err == 0) {
         cake__buf_free(&store->sharding->plan);
         store->sharding->plan = copy;
@@ -380,6 +443,7 @@ static void tick(void *arg)
     cake__polls_start(store);
     cake__erase_next(store);
     cake__capacity_update(store);
+    cake__sampler_start(store);
     cake__sizes_store(store);
 }
 
@@ -395,7 +459,8 @@ int cake__sharding_init(cake_store_t *store)
                                                .forwarding = &parts->forwarding,
                                                .eraser = &parts->eraser,
                                                .capacity = &parts->capacity,
-                                               .sizes = &parts->sizes};
+                                               .sizes = &parts->sizes,
+                                               .sampler = &parts->sampler};
     cake__list_init(&parts->sharding.listeners);
     cake__forwarding_init(store);
     cake__capacity_init(store);
@@ -422,6 +487,7 @@ int cake__sharding_load(cake_store_t *store)
         err = cake__lineages_load(store);
     if (err == 0 && bytes.len > 0)
         err = cake__sizes_load(store);
+    cake__erase_load(store);
     cake__buf_free(&bytes);
     return err == CAKE_EPARSE ? CAKE_ECORRUPT : err;
 }
@@ -445,6 +511,10 @@ void cake__sharding_free(cake_store_t *store)
     if (store->sharding == NULL)
         return;
     free_keyspaces(store, store->sharded, NULL);
+    for (cake__sharded_t *keyspace = store->sharding->removed, *next; keyspace != NULL; keyspace = next) {
+        next = keyspace->next_removed;
+        free_keyspace(store, keyspace);
+    }
     cake__forwarding_free(store);
     cake__buf_free(&store->sharding->plan);
     cake__free(store->alloc, store->sharding->shards);

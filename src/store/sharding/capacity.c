@@ -28,7 +28,7 @@ static void measure(void *arg)
     store->sharding->capacity->found_total_bytes = is_known ? space.total_bytes : 0;
     store->sharding->capacity->found_room =
         (cake__node_room_t){is_known, space.held_bytes - cake__min_u64(space.held_bytes, space.reusable_bytes),
-                            space.free_bytes + space.reusable_bytes};
+                            space.free_bytes + space.reusable_bytes, is_known};
 }
 
 static void on_measured(void *arg)
@@ -53,15 +53,17 @@ static bool is_short_of_room(const cake_store_t *store)
 }
 
 /* The planner cancels the copies of a full node, which then erases them and has room again. Without a growing pause,
- * the node would fill its disk over and over. */
-static void note_failed_copies(cake_store_t *store)
+ * the node would fill its disk over and over. The function returns whether this node is copying any shard. */
+static bool note_failed_copies(cake_store_t *store)
 {
+    bool is_copying = false;
     cake__store_sharding_t *sharding = store->sharding;
     cake__capacity_t *capacity = sharding->capacity;
     for (size_t number = 0; number < sharding->shard_count; number++) {
         const cake__store_shard_t *shard = sharding->shards[number];
         if (!cake__shard_receives(shard) || cake__shard_is_voter(shard))
             continue;
+        is_copying = true;
         if (shard->layout.phase == CAKE__SHARD_JOINT)
             capacity->failed_copies = 0;
         if (!is_short_of_room(store) || cake__now_ns(store->env) < capacity->full_until_ns)
@@ -75,13 +77,15 @@ static void note_failed_copies(cake_store_t *store)
                                   "replicas; free disk space or add a node; the next attempt is in %u s",
                                   (unsigned)(pause_ms / 1000)));
     }
+    return is_copying;
 }
 
+/* A copy fills the disk quickly, and the planner must not promise the same room to a further shard. */
 void cake__capacity_update(cake_store_t *store)
 {
     cake__capacity_t *capacity = store->sharding->capacity;
-    note_failed_copies(store);
-    if (cake__now_ns(store->env) < capacity->due_ns)
+    const bool is_urgent = note_failed_copies(store) && capacity->due_ns != CAKE_NEVER;
+    if (!is_urgent && cake__now_ns(store->env) < capacity->due_ns)
         return;
     capacity->due_ns = CAKE_NEVER;
     capacity->work = (cake_work_t){.run = measure, .done = on_measured, .arg = store};

@@ -7,6 +7,7 @@
 #include "store/sharding/lineage.h"
 #include "store/sharding/poll.h"
 #include "store/replicas/peers.h"
+#include "store/writing/write.h"
 
 #define STEP_ROWS 512u /* Other writes wait for a batch of this many erasures. */
 #define PAUSE_MS  1u
@@ -22,6 +23,17 @@ typedef struct erasure {
     size_t count;
     cake_write_t rows[STEP_ROWS];
 } erasure_t;
+
+static bool is_orphan(const cake__held_t *held)
+{
+    return held->is_unlisted && held->shard == NULL &&
+           cake__sharded_find(held->store, cake__slice_str(held->name)) == NULL;
+}
+
+static bool has_rows(const cake__held_t *held)
+{
+    return held->is_erasing || !cake__context_is_empty(cake__keyspace_context(held));
+}
 
 static void end_erasure(erasure_t *erasure)
 {
@@ -57,11 +69,16 @@ static void on_written(cake__task_t *task, int err)
         return;
     CAKE_ASSERT(held->is_erasing);
     held->is_erasing = false;
+    if (held->store->sharding->eraser->failed == held)
+        held->store->sharding->eraser->failed = NULL;
     if (held->shard != NULL) {
         char text[CAKE__SHARD_TEXT_MAX];
         cake__log(held->store->log, CAKE_LOG_INFO, "%s",
                   cake__shard_say(held->shard, text, "this node has erased its copy"));
         cake__shard_take_role(held->shard);
+    } else if (is_orphan(held) && !cake__is_shard_keyspace(cake__slice_str(held->name))) {
+        cake__keyspace_relist(held);
+        cake__writes_release_held(held->store);
     }
     cake__erase_next(held->store);
 }
@@ -136,6 +153,7 @@ static void start_erasure(cake__held_t *held)
     cake__keyspace_erasing_metas(held, &erasure->metas);
     submit(erasure, CAKE_COUNT_OF(erasure->metas.writes));
     if (held->shard != NULL) {
+        held->shard->sample = (cake__shard_sample_t){0};
         held->shard->generation++;
         cake__member_progress_reset(held->shard);
         cake__shard_take_role(held->shard);
@@ -179,11 +197,48 @@ static bool is_obsolete(const cake__store_shard_t *shard)
            cake__keyspace_is_idle(shard->held) && is_handed_over(shard);
 }
 
-/* An unsharded keyspace with the name of a sharded one is hidden. It is erased when it has no documents. */
-static bool is_leftover(const cake__held_t *held)
+/* An unsharded keyspace with the name of a sharded one is hidden. It is erased when it has no documents, or when the
+ * sharded keyspace is deleted. */
+static bool is_leftover(const cake__held_t *held, const cake__sharded_t *keyspace)
 {
-    return held != NULL && (held->is_erasing || (!cake__context_is_empty(cake__keyspace_context(held)) &&
-                                                 cake_orswot_live(held->set) == 0 && cake__keyspace_is_idle(held)));
+    if (held == NULL || held->is_erasing)
+        return held != NULL;
+    return has_rows(held) && (cake_orswot_live(held->set) == 0 || cake__sharded_is_deleted(keyspace)) &&
+           cake__keyspace_is_idle(held);
+}
+
+/* Only a plan that has removed a keyspace shows that an unlisted shard was deleted. */
+static cake__held_t *find_orphan(cake_store_t *store)
+{
+    const cake__store_sharding_t *sharding = store->sharding;
+    cake__eraser_t *eraser = sharding->eraser;
+    if (!eraser->may_have_orphans || sharding->stored_version < sharding->renumbered)
+        return NULL;
+    cake__held_t *held, *found = NULL;
+    eraser->may_have_orphans = false;
+    for (size_t cursor = 0; (held = cake__map_next(&store->documents->keyspaces, &cursor)) != NULL;) {
+        if (!is_orphan(held) || !(held->is_erasing || (sharding->renumbered != 0 && has_rows(held))))
+            continue;
+        eraser->may_have_orphans = true;
+        found = held != eraser->failed && cake__keyspace_is_idle(held) ? held : found;
+    }
+    return found;
+}
+
+void cake__erase_load(cake_store_t *store)
+{
+    cake__held_t *held;
+    store->sharding->eraser->may_have_orphans = store->sharding->version != 0;
+    for (size_t cursor = 0; (held = cake__map_next(&store->documents->keyspaces, &cursor)) != NULL;) {
+        if (held->is_erasing && store->sharding->version != 0)
+            cake__keyspace_unlist(held);
+    }
+}
+
+bool cake__erase_is_pending(const cake_store_t *store, cake_slice_t name)
+{
+    const cake__held_t *held = cake__map_get(&store->documents->keyspaces, name);
+    return held != NULL && !cake__is_shard_keyspace(name) && has_rows(held) && held->is_unlisted;
 }
 
 static cake__held_t *find_obsolete(cake_store_t *store)
@@ -191,7 +246,7 @@ static cake__held_t *find_obsolete(cake_store_t *store)
     cake__held_t *failed = store->sharding->eraser->failed;
     for (cake__sharded_t *keyspace = store->sharded; keyspace != NULL; keyspace = keyspace->next) {
         cake__held_t *hidden = cake__keyspace_get(store, cake__slice_str(keyspace->definition.name));
-        if (hidden != failed && is_leftover(hidden))
+        if (hidden != failed && is_leftover(hidden, keyspace))
             return hidden;
         for (unsigned i = 0; i < keyspace->definition.shard_count; i++) {
             cake__held_t *held = keyspace->shards[i].held;
@@ -199,7 +254,8 @@ static cake__held_t *find_obsolete(cake_store_t *store)
                 return held;
         }
     }
-    return failed != NULL && (failed->is_erasing || (failed->shard == NULL && is_leftover(failed))) ? failed : NULL;
+    cake__held_t *orphan = find_orphan(store);
+    return orphan != NULL ? orphan : failed != NULL && failed->is_erasing ? failed : NULL;
 }
 
 void cake__erase_next(cake_store_t *store)

@@ -368,7 +368,7 @@ static void route(request_t *request)
     const cake__members_t live = voters & (cake__shard_live_members(shard) | own) & ~request->refused;
     if (shard->layout.load != 0 && request->spec.kind != CAKE__FORWARD_EXPORT) {
         char text[CAKE__SHARD_TEXT_MAX];
-        fail(request, CAKE_EUNAVAILABLE, cake__shard_say(shard, text, CAKE__SHARD_IS_LOADING));
+        fail(request, CAKE_EUNAVAILABLE, cake__shard_say_closed(shard, text));
         return;
     }
     if (live == 0) {

@@ -22,9 +22,6 @@
 
 #define CAKE__FORWARD_BYTES_MAX (CAKE__UNIT_BYTES_MAX + (8u << 20)) /* This is the limit of a request or a reply. */
 
-#define CAKE__SHARD_IS_LOADING                                                                                         \
-    "its data is not loaded yet; let datacake restore --shards or datacake keyspace copy finish, or run it again"
-
 /* ---- The origin -------------------------------------------------------------------------------------------------- */
 
 /* The pointers are valid until the callback returns. */

@@ -27,7 +27,7 @@ cake__members_t cake__layout_with(const cake__layout_t *layout, unsigned flag)
     return members;
 }
 
-static cake__members_t in_zone(const cake__layout_t *layout, uint32_t zone)
+cake__members_t cake__layout_in_zone(const cake__layout_t *layout, uint32_t zone)
 {
     cake__members_t members = 0;
     for (unsigned i = 0; i < layout->count; i++)
@@ -67,7 +67,8 @@ static unsigned missing_in_each_zone(const cake__layout_t *layout, cake__members
 {
     unsigned missing = 0;
     while (replicas != 0) {
-        const cake__members_t zone = replicas & in_zone(layout, layout->members[__builtin_ctz(replicas)].zone);
+        const cake__members_t zone =
+            replicas & cake__layout_in_zone(layout, layout->members[__builtin_ctz(replicas)].zone);
         missing += missing_majority(zone, responded);
         replicas &= ~zone;
     }
@@ -78,7 +79,8 @@ static unsigned missing_in_each_zone(const cake__layout_t *layout, cake__members
 static unsigned missing_in(const cake__layout_t *layout, const cake__shard_level_t *level, cake__members_t replicas,
                            cake__members_t responded)
 {
-    const cake__members_t local = level->level == CAKE_LOCAL_QUORUM ? replicas & in_zone(layout, level->zone) : 0;
+    const cake__members_t local =
+        level->level == CAKE_LOCAL_QUORUM ? replicas & cake__layout_in_zone(layout, level->zone) : 0;
     if (level->level == CAKE_ALL)
         return cake__members_count(replicas & ~responded);
     if (level->level == CAKE_EACH_QUORUM)
@@ -111,7 +113,8 @@ static bool holds_in_all_scopes(const cake__layout_t *layout, rule_fn rule, cake
         (cake__layout_voters(layout) ^ next) | cake__layout_with(layout, CAKE__MEMBER_LOST);
     bool holds = rule(layout, EVERYWHERE, members);
     for (unsigned i = 0; holds && i < layout->count; i++)
-        holds = !cake__members_have(changing, i) || rule(layout, in_zone(layout, layout->members[i].zone), members);
+        holds = !cake__members_have(changing, i) ||
+                rule(layout, cake__layout_in_zone(layout, layout->members[i].zone), members);
     return holds;
 }
 

@@ -51,6 +51,14 @@ typedef struct cake__layout {
     cake__shard_member_t members[CAKE__MEMBERS_MAX];
 } cake__layout_t;
 
+/* The shards of a deleted keyspace have this load and no members, until all nodes have erased their copies. */
+#define CAKE__LOAD_DELETED (UINT64_C(1) << 60)
+
+static inline bool cake__layout_is_deleted(const cake__layout_t *layout)
+{
+    return layout->load == CAKE__LOAD_DELETED;
+}
+
 /* Bit i of this set stands for members[i]. */
 typedef uint32_t cake__members_t;
 
@@ -69,6 +77,7 @@ uint32_t cake__zone_of(const char *data_center);
 /* Returns the node as a set, which is empty if the node is no member. */
 cake__members_t cake__layout_find(const cake__layout_t *layout, uint16_t node_id);
 cake__members_t cake__layout_with(const cake__layout_t *layout, unsigned flag);
+cake__members_t cake__layout_in_zone(const cake__layout_t *layout, uint32_t zone);
 
 /* The voters are the current replicas that are not lost. Only they run requests. */
 cake__members_t cake__layout_voters(const cake__layout_t *layout);

@@ -1,5 +1,6 @@
 /* placement.c implements placement.h.
  *
+ * A node is eligible for a shard if the keyspace has a free quota in its data center, and if the shard fits on its disk.
  * The replicas of a shard are spread over machines first, and over data centers second. Among equally good nodes, each
  * node gets a share of every keyspace that is proportional to its capacity. */
 #include "store/sharding/placement.h"
@@ -31,13 +32,37 @@ static bool accepts_shards(const host_t *host)
     return host->intent == CAKE__HOST_STAYS && host->report != NULL && !host->report->is_full;
 }
 
+static size_t number_of(const cake__placement_t *placement, const cake__layout_t *layout)
+{
+    const cake__layout_t *layouts = placement->plan->layouts;
+    CAKE_ASSERT(layout >= layouts && layout < layouts + placement->plan->layout_count);
+    return (size_t)(layout - layouts);
+}
+
 /* Returns what the host has reported about its copy of the shard, or NULL. */
 static const cake__copy_report_t *copy_on(const cake__placement_t *placement, const cake__layout_t *layout,
                                           const host_t *host)
 {
-    const cake__layout_t *layouts = placement->plan->layouts;
-    CAKE_ASSERT(layout >= layouts && layout < layouts + placement->plan->layout_count);
-    return cake__survey_copy(host->report, (size_t)(layout - layouts));
+    return cake__survey_copy(host->report, number_of(placement, layout));
+}
+
+static cake__shard_bulk_t bulk_of(const cake__placement_t *placement, const cake__layout_t *layout)
+{
+    cake__shard_bulk_t largest = {0};
+    for (unsigned i = 0; i < layout->count; i++) {
+        const cake__shard_bulk_t bulk =
+            cake__copy_bulk(host_at(placement, layout, i)->report, number_of(placement, layout));
+        largest = cake__bulk_is_better(&bulk, &largest) ? bulk : largest;
+    }
+    return largest;
+}
+
+/* Returns how many bytes of the shard the host's disk still lacks. */
+static uint64_t bytes_left(const cake__placement_t *placement, const cake__layout_t *layout,
+                           const cake__shard_bulk_t *bulk, const host_t *host)
+{
+    const double copied = cake__copied_part(bulk, host->report, number_of(placement, layout));
+    return (uint64_t)((1 - copied) * (double)bulk->disk_bytes);
 }
 
 /* A node that does not know the lineage yet cannot say whether its copy is outdated. */
@@ -256,6 +281,7 @@ static void weigh_hosts(const cake__placement_t *placement)
     for (host_t *host = hosts; host < end; host++) {
         host->weight = host->report == NULL ? 0 : (double)host->report->capacity_bytes;
         host->total_load = host->incoming = 0;
+        host->promised_bytes = 0;
         sum += host->weight;
         known += host->weight > 0;
     }
@@ -263,10 +289,14 @@ static void weigh_hosts(const cake__placement_t *placement)
         host->weight = host->weight > 0 ? host->weight : known > 0 ? sum / known : 1;
     for (size_t number = 0; number < placement->plan->layout_count; number++) {
         const cake__layout_t *layout = &placement->plan->layouts[number];
+        const cake__members_t holders = intended(layout);
+        const cake__members_t copying = layout->phase == CAKE__SHARD_COPYING ? newcomers(layout) : 0;
+        const cake__shard_bulk_t bulk = copying != 0 ? bulk_of(placement, layout) : (cake__shard_bulk_t){0};
         for (unsigned i = 0; i < layout->count; i++) {
             host_t *host = host_at(placement, layout, i);
-            host->total_load += cake__members_have(intended(layout), i);
-            host->incoming += layout->phase == CAKE__SHARD_COPYING && cake__members_have(newcomers(layout), i);
+            host->total_load += cake__members_have(holders, i);
+            host->incoming += cake__members_have(copying, i);
+            host->promised_bytes += cake__members_have(copying, i) ? bytes_left(placement, layout, &bulk, host) : 0;
         }
     }
 }
@@ -277,8 +307,9 @@ static void count_loads(const cake__placement_t *placement, const cake__planned_
         placement->hosts[i].load = 0;
     for (unsigned shard = 0; shard < keyspace->shard_count; shard++) {
         const cake__layout_t *layout = &placement->plan->layouts[keyspace->first + shard];
+        const cake__members_t holders = intended(layout);
         for (unsigned i = 0; i < layout->count; i++)
-            host_at(placement, layout, i)->load += cake__members_have(intended(layout), i);
+            host_at(placement, layout, i)->load += cake__members_have(holders, i);
     }
 }
 
@@ -319,14 +350,49 @@ static bool is_emptier(const host_t *host, const host_t *other)
                                      : host->total_load / host->weight < other->total_load / other->weight;
 }
 
-/* Returns the best further node for the shard, or NULL. */
-static host_t *find_target(const cake__placement_t *placement, const cake__layout_t *layout, const choice_t *choice)
+/* This struct says which nodes are eligible for a shard. */
+typedef struct {
+    const cake__placement_t *placement;
+    const cake__layout_t *layout;
+    const cake__planned_keyspace_t *keyspace; /* If this is NULL, the search ignores the quotas. */
+    cake__shard_bulk_t bulk;                  /* If this is zeroed, the search ignores the disks. */
+    bool is_forced;                           /* An operator or a lost disk requires the move. */
+    host_t **crowded; /* Unless this is NULL, it receives a node that lacks only the room for the shard. */
+} search_t;
+
+static unsigned count_in_zone(const search_t *search, const choice_t *choice, uint32_t zone)
 {
+    unsigned count = 0;
+    for (unsigned i = 0; i < choice->count; i++)
+        count += search->keyspace->quota_count == 0 || choice->hosts[i]->zone == zone;
+    return count;
+}
+
+static bool is_eligible(const search_t *search, const choice_t *choice, host_t *host)
+{
+    const cake__layout_t *layout = search->layout;
+    if (!accepts_shards(host) || is_chosen(choice, host) || !has_room_for(layout, host) ||
+        may_be_outdated(search->placement, layout, host))
+        return false;
+    if (search->keyspace != NULL &&
+        count_in_zone(search, choice, host->zone) >= cake__keyspace_quota(search->keyspace, host->zone))
+        return false;
+    const bool is_voter = (cake__layout_find(layout, host->node_id) & cake__layout_voters(layout)) != 0;
+    const uint64_t bytes = is_voter ? 0 : bytes_left(search->placement, layout, &search->bulk, host);
+    const bool fits = cake__disk_fits(&host->report->room, host->promised_bytes, bytes, search->is_forced);
+    if (!fits && search->crowded != NULL)
+        *search->crowded = host;
+    return fits;
+}
+
+/* Returns the best further node for the shard, or NULL. */
+static host_t *find_target(const search_t *search, const choice_t *choice)
+{
+    const cake__placement_t *placement = search->placement;
     host_t *best = NULL;
     unsigned least = 0;
     for (host_t *host = placement->hosts; host < placement->hosts + placement->host_count; host++) {
-        if (!accepts_shards(host) || is_chosen(choice, host) || !has_room_for(layout, host) ||
-            may_be_outdated(placement, layout, host))
+        if (!is_eligible(search, choice, host))
             continue;
         const unsigned overlap = overlap_of(choice, host);
         if (best == NULL || overlap < least || (overlap == least && is_emptier(host, best))) {
@@ -337,13 +403,18 @@ static host_t *find_target(const cake__placement_t *placement, const cake__layou
     return best;
 }
 
-/* Gives a layout without members up to this many replicas. */
-static void choose_replicas(const cake__placement_t *placement, cake__layout_t *layout, unsigned replicas)
+/* Gives a layout without members as many of its replicas as the nodes allow. A shard must be somewhere, so it ignores
+ * the quotas if none of their data centers has a node, as after a restore at another site. */
+static void choose_replicas(const cake__placement_t *placement, cake__layout_t *layout,
+                            const cake__planned_keyspace_t *keyspace)
 {
     choice_t choice = {0};
+    search_t search = {.placement = placement, .layout = layout, .keyspace = keyspace};
     CAKE_ASSERT(layout->count == 0 && layout->phase == CAKE__SHARD_STABLE);
     layout->epoch = placement->plan->version;
-    for (host_t *host; choice.count < replicas && (host = find_target(placement, layout, &choice)) != NULL;) {
+    if (find_target(&search, &choice) == NULL && keyspace->created != placement->plan->version)
+        search.keyspace = NULL;
+    for (host_t *host; choice.count < keyspace->replicas && (host = find_target(&search, &choice)) != NULL;) {
         choice.hosts[choice.count++] = host;
         host->load++;
         host->total_load++;
@@ -351,15 +422,15 @@ static void choose_replicas(const cake__placement_t *placement, cake__layout_t *
     }
 }
 
-static bool place_replicas(const cake__placement_t *placement, const cake__planned_keyspace_t *keyspace,
-                           unsigned replicas)
+/* Returns false if a shard gets fewer than `least` replicas. */
+static bool place_replicas(const cake__placement_t *placement, const cake__planned_keyspace_t *keyspace, unsigned least)
 {
     weigh_hosts(placement);
     count_loads(placement, keyspace);
     for (unsigned shard = 0; shard < keyspace->shard_count; shard++) {
         cake__layout_t *layout = &placement->plan->layouts[keyspace->first + shard];
-        choose_replicas(placement, layout, replicas);
-        if (layout->count < replicas)
+        choose_replicas(placement, layout, keyspace);
+        if (layout->count < least)
             return false;
     }
     return true;
@@ -367,43 +438,56 @@ static bool place_replicas(const cake__placement_t *placement, const cake__plann
 
 bool cake__place_keyspace(const cake__placement_t *placement)
 {
-    const cake__planned_keyspace_t *keyspace = &placement->plan->keyspaces[placement->plan->keyspace_count - 1];
+    const cake__store_plan_t *plan = placement->plan;
+    const cake__planned_keyspace_t *keyspace = &plan->keyspaces[plan->keyspace_count - 1];
+    /* A node that has missed a deletion may still have copies of an earlier keyspace with this name. */
+    for (size_t number = keyspace->first; number < plan->layout_count && plan->renumbered != 0; number++)
+        plan->layouts[number].lineage = plan->version;
     return place_replicas(placement, keyspace, keyspace->replicas);
+}
+
+bool cake__keyspace_is_erased(const cake__placement_t *placement, const cake__planned_keyspace_t *keyspace)
+{
+    for (size_t number = keyspace->first; number < keyspace->first + keyspace->shard_count; number++) {
+        const cake__layout_t *layout = &placement->plan->layouts[number];
+        if (layout->count != 0)
+            return false;
+        for (const host_t *host = placement->hosts; host < placement->hosts + placement->host_count; host++) {
+            if (host->report != NULL &&
+                (host->report->stored_version < layout->epoch || copy_on(placement, layout, host) != NULL))
+                return false;
+        }
+    }
+    return true;
 }
 
 bool cake__place_again(const cake__placement_t *placement, const cake__planned_keyspace_t *keyspace)
 {
-    unsigned accepting = 0;
-    for (unsigned shard = 0; shard < keyspace->shard_count; shard++) {
-        if (placement->plan->layouts[keyspace->first + shard].count != 0)
-            return false;
-    }
-    for (const host_t *host = placement->hosts; host < placement->hosts + placement->host_count; host++) {
-        accepting += accepts_shards(host);
-        for (size_t number = keyspace->first; number < keyspace->first + keyspace->shard_count; number++) {
-            if (host->report != NULL && (host->report->stored_version < placement->plan->layouts[number].epoch ||
-                                         cake__survey_copy(host->report, number) != NULL))
-                return false;
-        }
-    }
-    return accepting > 0 && place_replicas(placement, keyspace, (unsigned)cake__min_u64(accepting, keyspace->replicas));
+    bool has_host = false;
+    for (size_t i = 0; i < placement->host_count; i++)
+        has_host |= accepts_shards(&placement->hosts[i]);
+    return has_host && cake__keyspace_is_erased(placement, keyspace) && place_replicas(placement, keyspace, 1);
 }
 
-static void report_successor(const cake__placement_t *placement, size_t number, cake__successor_fn fn, void *arg)
+static void report_successor(const cake__placement_t *placement, const cake__planned_keyspace_t *keyspace,
+                             size_t number, cake__successor_fn fn, void *arg)
 {
     const cake__layout_t *layout = &placement->plan->layouts[number];
+    const search_t search = {.placement = placement, .layout = layout, .keyspace = keyspace};
     choice_t choice = {0};
     for (unsigned i = 0; i < layout->count; i++) {
         if (cake__members_have(intended(layout), i) && host_at(placement, layout, i)->intent == CAKE__HOST_STAYS)
             choice.hosts[choice.count++] = host_at(placement, layout, i);
     }
-    host_t *successor = find_target(placement, layout, &choice);
+    host_t *successor = find_target(&search, &choice);
     if (successor == NULL)
         return;
     successor->load++;
     successor->total_load++;
-    choice.hosts[choice.count++] = successor;
-    fn(number, successor->node_id, find_target(placement, layout, &choice) == NULL, arg);
+    successor->intent = CAKE__HOST_LEAVES; /* The second search must skip the successor, but not use up its quota. */
+    const bool is_only = find_target(&search, &choice) == NULL;
+    successor->intent = CAKE__HOST_STAYS;
+    fn(number, successor->node_id, is_only, arg);
 }
 
 void cake__place_successors(const cake__placement_t *placement, uint16_t node_id, cake__successor_fn fn, void *arg)
@@ -419,7 +503,7 @@ void cake__place_successors(const cake__placement_t *placement, uint16_t node_id
         count_loads(placement, keyspace);
         for (size_t number = keyspace->first; number < keyspace->first + keyspace->shard_count; number++) {
             if ((cake__layout_find(&plan->layouts[number], node_id) & intended(&plan->layouts[number])) != 0)
-                report_successor(placement, number, fn, arg);
+                report_successor(placement, keyspace, number, fn, arg);
         }
     }
 }
@@ -460,44 +544,103 @@ static bool start_move(const cake__placement_t *placement, cake__layout_t *layou
     const bool is_same = newcomers(&next) == 0 && intended(&next) == cake__layout_with(&next, CAKE__MEMBER_CURRENT);
     if (choice->count == 0 || is_same || !can_finish(&next, responsive(placement, &next, 0)))
         return false;
+    const cake__shard_bulk_t bulk = bulk_of(placement, layout);
     for (unsigned i = 0; i < next.count; i++) {
         host_t *host = host_at(placement, &next, i);
         const unsigned before = cake__members_have(intended(layout), i), after = cake__members_have(intended(&next), i);
         host->load += after - before;
         host->total_load += after - before;
         host->incoming += after > before;
+        host->promised_bytes += after > before ? bytes_left(placement, layout, &bulk, host) : 0;
     }
     next.epoch = placement->plan->version;
     *layout = next;
     return true;
 }
 
-/* Replaces the lost and leaving replicas, and adds the missing ones. A lost replica without a successor is dropped only
- * if its node is gone for good or cannot take the shard, because a smaller set would acknowledge writes with fewer
- * copies. */
-static bool repair_shard(const cake__placement_t *placement, cake__layout_t *layout, unsigned replicas)
+/* Returns whether the shard should rather give up its replica on the first host than that on the second one. */
+static bool is_worse(const choice_t *choice, const host_t *host, const host_t *other)
 {
-    choice_t choice = {0};
-    const cake__members_t voters = cake__layout_voters(layout);
+    if ((host->report == NULL) != (other->report == NULL))
+        return host->report == NULL;
+    const unsigned overlap = overlap_of(choice, host), others = overlap_of(choice, other);
+    return overlap != others ? overlap > others : host->load / host->weight > other->load / other->weight;
+}
+
+/* Removes the worst hosts until the choice exceeds no quota. */
+static void remove_surplus(const search_t *search, choice_t *choice)
+{
+    for (;;) {
+        unsigned worst = choice->count;
+        for (unsigned i = 0; i < choice->count; i++) {
+            const host_t *host = choice->hosts[i];
+            if (count_in_zone(search, choice, host->zone) > cake__keyspace_quota(search->keyspace, host->zone) &&
+                (worst == choice->count || is_worse(choice, host, choice->hosts[worst])))
+                worst = i;
+        }
+        if (worst == choice->count)
+            return;
+        choice->hosts[worst] = choice->hosts[--choice->count];
+    }
+}
+
+/* Adds the voters with this intent, until the choice has `limit` hosts. */
+static void keep_voters(const search_t *search, cake__host_intent_t intent, unsigned limit, choice_t *choice)
+{
+    const cake__members_t voters = cake__layout_voters(search->layout);
+    for (unsigned i = 0; i < search->layout->count && choice->count < limit; i++) {
+        host_t *host = host_at(search->placement, search->layout, i);
+        if (cake__members_have(voters, i) && host->intent == intent && !is_chosen(choice, host))
+            choice->hosts[choice->count++] = host;
+    }
+}
+
+/* A layout that is nearly full gets only some of its new replicas, and the rest in its next move. */
+static void add_targets(search_t *search, choice_t *choice)
+{
+    const cake__layout_t *layout = search->layout;
+    host_t *crowded = NULL, *host;
+    unsigned members = layout->count;
+    search->bulk = bulk_of(search->placement, layout);
+    search->crowded = &crowded;
+    search->is_forced = cake__layout_with(layout, CAKE__MEMBER_LOST) != 0;
     for (unsigned i = 0; i < layout->count; i++) {
-        if (cake__members_have(voters, i) && host_at(placement, layout, i)->intent == CAKE__HOST_STAYS)
-            choice.hosts[choice.count++] = host_at(placement, layout, i);
+        host = host_at(search->placement, layout, i);
+        search->is_forced |= layout->members[i].flags != 0 && host->intent != CAKE__HOST_STAYS && host->report != NULL;
     }
-    if (choice.count >= replicas || layout->count == 0)
+    while (choice->count < search->keyspace->replicas && (host = find_target(search, choice)) != NULL &&
+           (members += cake__layout_find(layout, host->node_id) == 0) <= CAKE__MEMBERS_MAX)
+        choice->hosts[choice->count++] = host;
+    if (choice->count < search->keyspace->replicas && crowded != NULL)
+        crowded->lacks_room = true;
+    search->crowded = NULL;
+}
+
+/* Replaces the lost and leaving replicas, adds the missing ones and removes the surplus. A replica outside the quotas
+ * stays until another one replaces it. A lost replica without a successor is dropped only if its node is gone for good
+ * or cannot take the shard, because a smaller set would acknowledge writes with fewer copies. */
+static bool repair_shard(const cake__placement_t *placement, cake__layout_t *layout,
+                         const cake__planned_keyspace_t *keyspace)
+{
+    search_t search = {.placement = placement, .layout = layout, .keyspace = keyspace};
+    const unsigned replicas = keyspace->replicas;
+    const unsigned current = cake__members_count(cake__layout_with(layout, CAKE__MEMBER_CURRENT));
+    choice_t choice = {0};
+    keep_voters(&search, CAKE__HOST_STAYS, CAKE__MEMBERS_MAX, &choice);
+    if (layout->count == 0 || (placement->is_paused && keyspace->is_resizing && choice.count == current))
         return false;
-    for (host_t *host; choice.count < replicas && (host = find_target(placement, layout, &choice)) != NULL;)
-        choice.hosts[choice.count++] = host;
-    for (unsigned i = 0; i < layout->count && choice.count < replicas; i++) {
-        host_t *host = host_at(placement, layout, i);
-        if (cake__members_have(voters, i) && host->intent == CAKE__HOST_LEAVES)
-            choice.hosts[choice.count++] = host;
-    }
+    remove_surplus(&search, &choice);
+    if (choice.count == replicas && current == replicas)
+        return false;
+    add_targets(&search, &choice);
+    keep_voters(&search, CAKE__HOST_STAYS, replicas, &choice);
+    keep_voters(&search, CAKE__HOST_LEAVES, replicas, &choice);
     unsigned required = 0;
     for (unsigned i = 0; i < layout->count; i++)
         required +=
             (layout->members[i].flags & (CAKE__MEMBER_CURRENT | CAKE__MEMBER_SET_ASIDE)) == CAKE__MEMBER_CURRENT &&
             host_at(placement, layout, i)->intent < CAKE__HOST_MAY_END;
-    return choice.count >= required && start_move(placement, layout, &choice);
+    return (choice.count >= required || choice.count == replicas) && start_move(placement, layout, &choice);
 }
 
 /* ---- Lost shards ------------------------------------------------------------------------------------------------- */
@@ -521,8 +664,7 @@ static bool resume_shard(const cake__placement_t *placement, cake__layout_t *lay
     const bool is_complete = 2 * complete > cake__members_count(current);
     const bool has_copies = 2 * copies > cake__members_count(current) &&
                             (voters == 0 || is_complete || copies == cake__members_count(current));
-    if (!(has_copies || cake__keyspace_tolerates_loss(keyspace)) ||
-        !repair_shard(placement, layout, keyspace->replicas))
+    if (!(has_copies || cake__keyspace_tolerates_loss(keyspace)) || !repair_shard(placement, layout, keyspace))
         return false;
     if (!is_complete && placement->now_ms != 0)
         layout->loss_ms = placement->now_ms;
@@ -557,11 +699,11 @@ bool cake__place_lost_shard(const cake__placement_t *placement, const cake__plan
     }
     weigh_hosts(placement);
     count_loads(placement, keyspace);
-    if (has_copy && (has_stray_copy || !repair_shard(placement, layout, keyspace->replicas)))
+    if (has_copy && (has_stray_copy || !repair_shard(placement, layout, keyspace)))
         return false;
     if (!has_copy) {
         layout->count = 0;
-        choose_replicas(placement, layout, keyspace->replicas);
+        choose_replicas(placement, layout, keyspace);
         if (layout->count == 0) {
             *layout = lost;
             return false;
@@ -583,21 +725,26 @@ typedef struct {
     double relief; /* This is the relative load of the source, minus that of the target after the move. */
 } exchange_t;
 
-static void consider_exchanges(const cake__placement_t *placement, cake__layout_t *layout, exchange_t *best)
+/* A shard first lets its former replicas erase their copies, except for those that have been down for long. */
+static void consider_exchanges(const cake__placement_t *placement, const cake__planned_keyspace_t *keyspace,
+                               cake__layout_t *layout, exchange_t *best)
 {
     choice_t all = {0};
     for (unsigned i = 0; i < layout->count; i++) {
         host_t *host = host_at(placement, layout, i);
+        if (layout->members[i].flags == 0 && host->is_overdue)
+            continue;
         if (layout->members[i].flags != CAKE__MEMBER_CURRENT || host->report == NULL ||
             host->intent != CAKE__HOST_STAYS)
             return;
         all.hosts[all.count++] = host;
     }
+    const search_t search = {placement, layout, keyspace, bulk_of(placement, layout)};
     for (unsigned i = 0; i < all.count; i++) {
         const host_t *source = all.hosts[i];
         choice_t others = all;
         others.hosts[i] = others.hosts[--others.count];
-        host_t *target = find_target(placement, layout, &others);
+        host_t *target = find_target(&search, &others);
         if (target == NULL || target == source || target->incoming >= CAKE__COPIES_PER_NODE ||
             overlap_of(&others, target) > overlap_of(&others, source))
             continue;
@@ -615,8 +762,34 @@ static bool balance_keyspace(const cake__placement_t *placement, const cake__pla
 {
     exchange_t best = {0};
     for (unsigned shard = 0; shard < keyspace->shard_count; shard++)
-        consider_exchanges(placement, &placement->plan->layouts[keyspace->first + shard], &best);
+        consider_exchanges(placement, keyspace, &placement->plan->layouts[keyspace->first + shard], &best);
     return best.layout != NULL && start_move(placement, best.layout, &best.choice);
+}
+
+static bool has_counts(const cake__layout_t *layout, const cake__planned_keyspace_t *keyspace)
+{
+    const cake__members_t current = cake__layout_with(layout, CAKE__MEMBER_CURRENT);
+    bool has = layout->phase == CAKE__SHARD_STABLE && cake__members_count(current) == keyspace->replicas;
+    for (const cake__quota_t *quota = keyspace->quotas; quota < keyspace->quotas + keyspace->quota_count; quota++)
+        has &= cake__members_count(current & cake__layout_in_zone(layout, quota->zone)) == quota->replicas;
+    return has;
+}
+
+/* Returns whether the plan has changed. */
+static bool repair_keyspace(const cake__placement_t *placement, cake__planned_keyspace_t *keyspace)
+{
+    bool has_changed = false, is_resized = keyspace->is_resizing;
+    count_loads(placement, keyspace);
+    for (unsigned shard = 0; shard < keyspace->shard_count; shard++) {
+        cake__layout_t *layout = &placement->plan->layouts[keyspace->first + shard];
+        if (cake__layout_is_lost(layout))
+            has_changed |= resume_shard(placement, layout, keyspace);
+        else if (layout->phase == CAKE__SHARD_STABLE)
+            has_changed |= repair_shard(placement, layout, keyspace);
+        is_resized = is_resized && has_counts(layout, keyspace);
+    }
+    keyspace->is_resizing &= !is_resized;
+    return has_changed || is_resized;
 }
 
 bool cake__place_shards(const cake__placement_t *placement)
@@ -631,16 +804,8 @@ bool cake__place_shards(const cake__placement_t *placement)
         }
     }
     weigh_hosts(placement);
-    for (const cake__planned_keyspace_t *keyspace = plan->keyspaces; keyspace < end; keyspace++) {
-        count_loads(placement, keyspace);
-        for (unsigned shard = 0; shard < keyspace->shard_count; shard++) {
-            cake__layout_t *layout = &plan->layouts[keyspace->first + shard];
-            if (cake__layout_is_lost(layout))
-                has_changed |= resume_shard(placement, layout, keyspace);
-            else if (layout->phase == CAKE__SHARD_STABLE)
-                has_changed |= repair_shard(placement, layout, keyspace->replicas);
-        }
-    }
+    for (size_t i = 0; i < plan->keyspace_count; i++)
+        has_changed |= repair_keyspace(placement, &plan->keyspaces[i]);
     if (placement->is_paused || (placement->is_balanced && !has_changed))
         return has_changed;
     unsigned moves = 0;

@@ -3,7 +3,7 @@
 #ifndef CAKE_STORE_PLACEMENT_H
 #define CAKE_STORE_PLACEMENT_H
 
-#include "store/sharding/survey.h"
+#include "store/sharding/headroom.h"
 
 /* A node copies at most this many shards at once, which leaves sessions for its other keyspaces. */
 #define CAKE__COPIES_PER_NODE 4u
@@ -30,6 +30,8 @@ typedef struct cake__shard_host {
     unsigned load;       /* The node will hold this many shards of the keyspace that is being placed. */
     unsigned total_load; /* The node will hold this many shards of all keyspaces. */
     unsigned incoming;
+    uint64_t promised_bytes; /* The running moves will bring this many more bytes to the node's disk. */
+    bool lacks_room;         /* A shard lacks a replica, and would be copied to this node if it fitted there. */
 } cake__shard_host_t;
 
 typedef struct cake__placement {
@@ -48,6 +50,9 @@ bool cake__place_keyspace(const cake__placement_t *placement);
 /* Gives replicas to the shards of a keyspace that have no members, even if there are fewer nodes than replicas. Returns
  * false while a node has an earlier copy, or no node accepts shards. */
 bool cake__place_again(const cake__placement_t *placement, const cake__planned_keyspace_t *keyspace);
+
+/* Returns whether every node that has reported knows the layouts of the keyspace, and has no copy of any shard. */
+bool cake__keyspace_is_erased(const cake__placement_t *placement, const cake__planned_keyspace_t *keyspace);
 
 /* Lets a lost shard continue, after an operator has accepted its loss. The shard continues from its voters or from
  * the copies that live nodes have, and otherwise starts a new lineage. Returns whether the layout has changed. */

@@ -263,7 +263,9 @@ static void on_reply(cake_reply_t *reply, void *arg)
         cake__store_is_stopping(store) ? CAKE_ECLOSED : cake__open_answer(store, peer->node_id, reply, &reader, &hail);
     if (err == 0) {
         (void)cake__peer_heard(store, &hail);
-        cake__plan_heard(peer, cake__get_varint(&reader));
+        const uint64_t version = cake__get_varint(&reader);
+        cake__plan_heard(peer, version);
+        err = version < store->sharding->renumbered ? CAKE_ECONFLICT : 0; /* The peer has answered for other shards. */
     }
     for (size_t i = 0; err == 0 && i < poll->count; i++)
         err = take_entry(poll, &poll->entries[i], &reader);
@@ -360,13 +362,14 @@ void cake__polls_hasten(cake_store_t *store)
     }
 }
 
-static void answer_entry(cake_store_t *store, cake__reader_t *reader, cake__buf_t *out)
+static void answer_entry(cake_store_t *store, uint64_t version, cake__reader_t *reader, cake__buf_t *out)
 {
     const cake__store_sharding_t *sharding = store->sharding;
     const uint64_t number = cake__get_varint(reader), epoch = cake__get_varint(reader);
     const uint64_t hash = cake__get_u64(reader), table = cake__get_u64(reader);
     const bool wants_whole = cake__get_u8(reader) != 0;
-    const cake__store_shard_t *shard = number < sharding->shard_count ? sharding->shards[number] : NULL;
+    const bool is_known = version >= sharding->renumbered && number < sharding->shard_count;
+    const cake__store_shard_t *shard = is_known ? sharding->shards[number] : NULL;
     if (shard == NULL || shard->own == 0 || shard->layout.epoch != epoch || sharding->stored_version < epoch ||
         out->len > REPLY_BYTES) {
         cake__put_u8(out, 0);
@@ -398,7 +401,7 @@ void cake__handle_poll(cake_rpc_call_t *call, void *arg)
     cake__put_hail(store, &out);
     cake__put_varint(&out, store->sharding->version);
     while (err == 0 && cake__reader_left(&reader) > 0 && reader.err == 0)
-        answer_entry(store, &reader, &out);
+        answer_entry(store, version, &reader, &out);
     cake__put_newest(store, &out, &out);
     cake__end_request(call, err != 0 ? err : reader.err, &out);
 }

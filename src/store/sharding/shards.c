@@ -53,6 +53,19 @@ const char *cake__shard_say(const cake__store_shard_t *shard, char out[CAKE__SHA
     return out;
 }
 
+const char *cake__shard_say_closed(const cake__store_shard_t *shard, char out[CAKE__SHARD_TEXT_MAX])
+{
+    if (!cake__layout_is_deleted(&shard->layout))
+        return cake__shard_say(shard, out,
+                               "its data is not loaded yet; let datacake restore --shards or datacake keyspace copy "
+                               "finish, or run it again");
+    return cake__shard_say(
+        shard, out, "the keyspace was deleted%s",
+        shard->keyspace->is_removed
+            ? ""
+            : ", and its name is reserved until every node has erased its copies or has been removed");
+}
+
 const char *cake__members_text(const cake__layout_t *layout, cake__members_t members, char out[CAKE__MEMBERS_TEXT_MAX])
 {
     const char *separator = " ";

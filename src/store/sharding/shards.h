@@ -11,6 +11,8 @@
  *     erase.h       how a former replica deletes its copy            lineage.h    copies that must not be merged
  *     router.c      the table of common/router.h                     replica_set.c  the replica set of a shard
  *     closure.h     names that are about to become sharded           sizes.h      the last known size of each shard
+ *     sampling.h    the bytes of the local copies                    headroom.h   whether a shard fits on a disk
+ *     marks.h       a set of shards, for confirmations
  *
  * All functions run on the event loop thread, unless a comment says otherwise. */
 #ifndef CAKE_STORE_SHARDS_H
@@ -52,6 +54,14 @@ typedef struct cake__shard_size {
     uint64_t time_ms; /* The planner has counted the documents at this Unix time. The size is unknown if it is 0. */
 } cake__shard_size_t;
 
+/* This struct is the latest estimate of the rows of the local copy (sampling.h). */
+typedef struct cake__shard_sample {
+    uint64_t row_bytes;    /* An average row has this many bytes of key and value. The size is unknown if it is 0. */
+    uint64_t records;      /* The copy had this many records, */
+    uint64_t context_hash; /* and this context, */
+    uint64_t time_ns;      /* at this time. */
+} cake__shard_sample_t;
+
 /* A shard lives as long as its store. Any thread may read the members of the first group. */
 typedef struct cake__store_shard {
     cake_store_t *store;
@@ -69,15 +79,28 @@ typedef struct cake__store_shard {
     uint64_t quorum_ns; /* The copy has every write that a quorum had acknowledged at this time, unless it is 0. */
     uint64_t scan_ns;   /* The latest quorum scan of this node began at this time (forward.h). */
     cake__shard_size_t size;
+    cake__shard_sample_t sample;
 } cake__store_shard_t;
 
-/* A sharded keyspace lives as long as its store. Any thread may read it, except for definition.is_cache, which is the
- * only member that changes. */
+/* A sharded keyspace lives as long as its store, even after it has left the plan, because other threads may still use
+ * it. Any thread may read it, but of its definition only the name and the count of shards never change. */
 typedef struct cake__sharded {
-    struct cake__sharded *next;
+    _Atomic(struct cake__sharded *) next; /* The list is in descending order of the serial numbers. */
+    uint64_t serial;                      /* The store numbers its sharded keyspaces from 1, as it learns of them. */
+    struct cake__sharded *next_removed;
+    bool is_removed; /* The keyspace has left the plan and the list. Its layouts stay deleted. */
+    bool is_served;  /* A Redis database of this node uses the keyspace. */
+    struct cake__move_counts {
+        unsigned started, ended;
+    } moves; /* So many moves of its shards have started and ended since the server has last asked. */
     cake__planned_keyspace_t definition;
     cake__store_shard_t shards[];
 } cake__sharded_t;
+
+static inline bool cake__sharded_is_deleted(const cake__sharded_t *keyspace)
+{
+    return cake__layout_is_deleted(&keyspace->shards[0].layout);
+}
 
 /* `changed` runs when a shard is new, when its layout or this node's role has changed, and when its copy is discarded.
  * The callback may remove its own listener. */
@@ -90,12 +113,15 @@ typedef struct cake__shard_listener {
 typedef struct cake__store_sharding {
     cake__buf_t plan; /* This is the latest known plan, encoded. */
     uint64_t version;
+    uint64_t renumbered; /* A node with an older version than this one gives the shards other numbers. */
     uint64_t stored_version;
     bool is_storing;
     bool is_fetching;
     int plan_err;                 /* The latest plan could not be followed because of this error. */
     cake__store_shard_t **shards; /* These are all shards of the plan, by their numbers. */
     size_t shard_count;
+    uint64_t serial;          /* This is the serial number of the latest keyspace. */
+    cake__sharded_t *removed; /* These keyspaces have left the plan. */
     cake__closure_t closure;
     uint64_t closed_ns; /* This node has learned of the closure at this time. */
     uint32_t disk;      /* The roles of this node were computed for this disk. */
@@ -107,6 +133,7 @@ typedef struct cake__store_sharding {
     struct cake__eraser *eraser;
     struct cake__capacity *capacity;
     struct cake__sizes *sizes;
+    struct cake__sampler *sampler;
     struct cake__surveying *surveys; /* These surveys are running (survey.c). */
 } cake__store_sharding_t;
 
@@ -193,6 +220,9 @@ bool cake__shard_is_lost(const cake__store_shard_t *shard);
 
 /* Returns whether this peer is a voter of a shard whose other voters have all been removed or have lost their disks. */
 bool cake__peer_has_last_copy(const cake__peer_t *peer);
+
+/* Returns the message for a request on a shard that has a load. */
+const char *cake__shard_say_closed(const cake__store_shard_t *shard, char out[CAKE__SHARD_TEXT_MAX]);
 
 /* Returns whether anything of the shard is on this node. */
 bool cake__shard_has_copy(const cake__store_shard_t *shard);

@@ -1,10 +1,11 @@
 /* survey.c implements the survey of survey.h.
  *
  *     survey   hail, version varint
- *     reply    hail, version varint, report
+ *     reply    hail, version varint, report (unless the request's version gives the shards other numbers)
  *     report   stored version varint, disk u32, flags u8, capacity u64, machine u64, room?, copies
  *     room     used bytes varint, free bytes varint (version 0.4.0 neither sends nor gets the room)
- *     copy     number varint, epoch varint, has_copy u8, is_caught_up u8, live varint, tombstones varint
+ *     copy     number varint, epoch varint, has_copy u8, is_caught_up u8, live varint, tombstones varint,
+ *              and with the flag HAS_SIZES: bytes of a row varint
  *
  * The byte has_copy is 2 if the copy is outdated. The last copy may describe the closed keyspace (closure.h).
  */
@@ -22,7 +23,7 @@
 #define TIMEOUT_MS     2000u
 #define COPY_BYTES_MIN 6u
 
-enum { IS_FULL = 1, HAS_ROOM = 2 };
+enum { IS_FULL = 1, HAS_ROOM = 2, HAS_SIZES = 4, IS_DISK = 8 };
 
 typedef struct cake__surveying {
     struct cake__surveying *next;
@@ -58,7 +59,7 @@ const cake__copy_report_t *cake__survey_copy(const cake__node_report_t *node, si
     return NULL;
 }
 
-static void put_copy(cake__buf_t *out, cake__copy_report_t copy)
+static void put_copy(cake__buf_t *out, unsigned flags, cake__copy_report_t copy)
 {
     cake__put_varint(out, copy.number);
     cake__put_varint(out, copy.epoch);
@@ -66,17 +67,31 @@ static void put_copy(cake__buf_t *out, cake__copy_report_t copy)
     cake__put_u8(out, copy.is_caught_up);
     cake__put_varint(out, copy.live);
     cake__put_varint(out, copy.tombstones);
+    if ((flags & HAS_SIZES) != 0)
+        cake__put_varint(out, copy.row_bytes);
 }
 
-static void put_report(cake_store_t *store, bool reads_room, cake__buf_t *out)
+/* The first shard of a deleted keyspace also stands for the hidden keyspace, whose documents must not reappear. */
+static bool hides_deleted_rows(const cake__store_shard_t *shard)
+{
+    return shard->index == 0 && cake__layout_is_deleted(&shard->layout) &&
+           cake__erase_is_pending(shard->store, cake__slice_str(shard->keyspace->definition.name));
+}
+
+/* `reader` is NULL if the report is for this node. */
+static void put_report(cake_store_t *store, const cake__peer_t *reader, cake__buf_t *out)
 {
     const cake__store_sharding_t *sharding = store->sharding;
     cake__node_report_t report;
     cake__capacity_report(store, &report);
     cake__put_varint(out, sharding->stored_version);
     cake__put_u32(out, cake__own_disk(store));
-    const bool has_room = reads_room && report.room.is_known;
-    cake__put_u8(out, (report.is_full ? IS_FULL : 0) | (has_room ? HAS_ROOM : 0));
+    const bool has_room =
+        report.room.is_known && (reader == NULL || cake__peer_understands(reader, CAKE__FEATURE_LINEAGES));
+    unsigned flags = (report.is_full ? IS_FULL : 0) | (has_room ? HAS_ROOM : 0);
+    if (reader == NULL || cake__peer_understands(reader, CAKE__FEATURE_KEYSPACE_CHANGES))
+        flags |= HAS_SIZES | (has_room && report.room.is_disk ? IS_DISK : 0);
+    cake__put_u8(out, (uint8_t)flags);
     cake__put_u64(out, report.capacity_bytes);
     cake__put_u64(out, report.machine);
     if (has_room) {
@@ -85,33 +100,38 @@ static void put_report(cake_store_t *store, bool reads_room, cake__buf_t *out)
     }
     for (size_t number = 0; number < sharding->shard_count; number++) {
         cake__store_shard_t *shard = sharding->shards[number];
-        if (shard->own == 0 && !cake__shard_has_copy(shard))
+        const bool has_copy = cake__shard_has_copy(shard) || hides_deleted_rows(shard);
+        if (shard->own == 0 && !has_copy)
             continue;
         const bool is_stored = shard->own != 0 && sharding->stored_version >= shard->layout.epoch;
         const bool is_moving = shard->layout.phase != CAKE__SHARD_STABLE;
-        put_copy(out, (cake__copy_report_t){.number = (uint32_t)number,
-                                            .has_copy = cake__shard_has_copy(shard),
-                                            .is_outdated = shard->copy_state == CAKE__COPY_OUTDATED,
-                                            .is_caught_up = is_moving && cake__shard_has_earlier_writes(shard),
-                                            .epoch = is_stored ? shard->layout.epoch : 0,
-                                            .live = cake_orswot_live(shard->held->set),
-                                            .tombstones = cake_orswot_tombstones(shard->held->set)});
+        put_copy(out, flags,
+                 (cake__copy_report_t){.number = (uint32_t)number,
+                                       .has_copy = has_copy,
+                                       .is_outdated = shard->copy_state == CAKE__COPY_OUTDATED,
+                                       .is_caught_up = is_moving && cake__shard_has_earlier_writes(shard),
+                                       .epoch = is_stored ? shard->layout.epoch : 0,
+                                       .live = cake_orswot_live(shard->held->set),
+                                       .tombstones = cake_orswot_tombstones(shard->held->set),
+                                       .row_bytes = shard->sample.row_bytes});
     }
     if (sharding->closure.epoch != 0)
-        put_copy(out, cake__closure_report(store));
+        put_copy(out, flags, cake__closure_report(store));
 }
 
 /* A report that is malformed or does not fit in memory is left out. */
-static const cake__node_report_t *take_report(surveying_t *surveying, uint16_t node_id, cake__reader_t *reader)
+static const cake__node_report_t *take_report(surveying_t *surveying, uint16_t node_id, uint64_t version,
+                                              cake__reader_t *reader)
 {
     const cake_alloc_t *alloc = surveying->store->alloc;
-    cake__node_report_t report = {.node_id = node_id, .stored_version = cake__get_varint(reader)};
+    cake__node_report_t report = {.node_id = node_id, .version = version, .stored_version = cake__get_varint(reader)};
     report.disk = cake__get_u32(reader);
     const uint8_t flags = cake__get_u8(reader);
     report.is_full = (flags & IS_FULL) != 0;
     report.capacity_bytes = cake__get_u64(reader);
     report.machine = cake__get_u64(reader);
     report.room.is_known = (flags & HAS_ROOM) != 0;
+    report.room.is_disk = (flags & IS_DISK) != 0;
     report.room.used_bytes = report.room.is_known ? cake__get_varint(reader) : 0;
     report.room.free_bytes = report.room.is_known ? cake__get_varint(reader) : 0;
     const size_t most = (size_t)cake__min_u64(cake__reader_left(reader) / COPY_BYTES_MIN, CAKE__PLAN_SHARDS_MAX);
@@ -126,6 +146,8 @@ static const cake__node_report_t *take_report(surveying_t *surveying, uint16_t n
         copy->is_caught_up = cake__get_u8(reader) != 0;
         copy->live = cake__get_varint(reader);
         copy->tombstones = cake__get_varint(reader);
+        report.records += copy->live + copy->tombstones;
+        copy->row_bytes = (flags & HAS_SIZES) != 0 ? cake__get_varint(reader) : 0;
     }
     if (report.copies == NULL || !cake__reader_done(reader)) {
         cake__free(alloc, report.copies);
@@ -149,7 +171,7 @@ static int answer_locally(void *arg, cake_slice_t request, cake__buf_t *reply)
     cake_store_t *store = ((surveying_t *)arg)->store;
     if (store->state != CAKE__STORE_RUNNING)
         return CAKE_ECLOSED;
-    put_report(store, true, reply);
+    put_report(store, NULL, reply);
     return 0;
 }
 
@@ -163,17 +185,31 @@ static void on_answer(void *arg, const cake__fanout_answer_t *answer)
     if (answer->err != 0 || cake__store_is_stopping(store))
         return;
     if (answer->node_id == store->node->id) {
-        (void)take_report(surveying, answer->node_id, &reader);
+        (void)take_report(surveying, answer->node_id, store->sharding->version, &reader);
         return;
     }
     const bool is_valid = cake__get_hail(store, &reader, &hail) == 0 && hail.node_id == answer->node_id;
     cake__peer_t *peer = is_valid ? cake__peer_heard(store, &hail) : NULL;
     if (peer == NULL)
         return;
-    cake__plan_heard(peer, cake__get_varint(&reader));
-    const cake__node_report_t *report = take_report(surveying, peer->node_id, &reader);
+    const uint64_t version = cake__get_varint(&reader);
+    cake__plan_heard(peer, version);
+    const cake__node_report_t *report = take_report(surveying, peer->node_id, version, &reader);
     if (report != NULL)
         peer->sharding.stored_version = report->stored_version;
+}
+
+static void drop_renumbered_reports(surveying_t *surveying)
+{
+    cake_store_t *store = surveying->store;
+    size_t kept = 0;
+    for (size_t i = 0; i < surveying->survey.count; i++) {
+        if (surveying->nodes[i].version >= store->sharding->renumbered)
+            surveying->nodes[kept++] = surveying->nodes[i];
+        else
+            cake__free(store->alloc, surveying->nodes[i].copies);
+    }
+    surveying->survey.count = kept;
 }
 
 static void finish_survey(void *arg)
@@ -184,6 +220,7 @@ static void finish_survey(void *arg)
     while (*link != surveying)
         link = &(*link)->next;
     *link = surveying->next;
+    drop_renumbered_reports(surveying);
     const bool has_own = cake__survey_node(&surveying->survey, store->node->id) != NULL;
     surveying->done(has_own ? &surveying->survey : &(cake__store_survey_t){0}, surveying->arg);
     for (size_t i = 0; i < surveying->survey.count; i++)
@@ -245,7 +282,8 @@ void cake__handle_survey(cake_rpc_call_t *call, void *arg)
         cake__plan_heard(peer, version);
         cake__put_hail(store, &out);
         cake__put_varint(&out, store->sharding->version);
-        put_report(store, cake__peer_understands(peer, CAKE__FEATURE_LINEAGES), &out);
+        if (version >= store->sharding->renumbered)
+            put_report(store, peer, &out);
     }
     cake__end_request(call, err == 0 && peer == NULL ? CAKE_ENOMEM : err, &out);
 }

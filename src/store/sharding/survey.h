@@ -13,6 +13,7 @@ typedef struct cake__copy_report {
     uint64_t epoch;    /* The node is a member in this epoch, and has it on disk. The epoch is 0 otherwise. */
     uint64_t live;
     uint64_t tombstones;
+    uint64_t row_bytes; /* An average record has this many bytes (sampling.h). The size is unknown if it is 0. */
 } cake__copy_report_t;
 
 /* This struct describes the room in a node's storage backend, which also holds the unsharded keyspaces. */
@@ -20,18 +21,21 @@ typedef struct cake__node_room {
     bool is_known; /* This is false for version 0.4.0, and for a backend that has no limit or does not report it. */
     uint64_t used_bytes;
     uint64_t free_bytes; /* The node accepts shards until it has used this much more. */
+    bool is_disk;        /* Unlike memory, this room does not grow by evictions when a shard arrives. */
 } cake__node_room_t;
 
 typedef struct cake__node_report {
     uint16_t node_id;
     bool is_full; /* The node cannot accept more shards at present. */
     uint32_t disk;
+    uint64_t version; /* The numbers of the shards belong to this version of the plan. */
     uint64_t stored_version;
     uint64_t capacity_bytes; /* The capacity is 0 if it is unknown. */
     cake__node_room_t room;
     uint64_t machine;            /* This is the hash of the machine's name, or 0. */
     cake__copy_report_t *copies; /* The array is sorted by the numbers of the shards. */
     size_t copy_count;
+    uint64_t records; /* This is the sum of the documents and tombstones of the copies. */
 } cake__node_report_t;
 
 /* A survey has the reports of this node and of the peers that have responded, in no particular order. */

@@ -186,7 +186,7 @@ static void on_deadline(void *arg)
 {
     cake__write_call_t *write = arg;
     if (write->phase == CAKE__WRITE_HELD && write->store->router->is_closed(write->store, write->keyspace_name)) {
-        const char *message = "the keyspace is being created as a sharded keyspace; try again";
+        const char *message = "the keyspace is being created or deleted as a sharded keyspace; try again";
         cake__write_complete(write, &(cake_result_t){.err = CAKE_EUNAVAILABLE, .message = message});
         return;
     }

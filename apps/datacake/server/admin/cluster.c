@@ -12,11 +12,12 @@
 #include <datacake/cluster.h>
 #include <datacake/group.h>
 
-#define TIMEOUT_MAX_MS (7 * 24 * 3600 * 1000)
-#define VERIFY_MAX_MS  (3600 * 1000)
-#define UNSENT_MAX     (64u << 10) /* Progress is dropped while the client has this many bytes left to read. */
-#define NEEDS_CONFIRM  "needs_confirm"
-#define TOO_MANY       "this node is already running too many operations; wait until one has ended, or use another node"
+#define TIMEOUT_MAX_MS   (7 * 24 * 3600 * 1000)
+#define VERIFY_MAX_MS    (3600 * 1000)
+#define UNSENT_MAX       (64u << 10) /* Progress is dropped while the client has this many bytes left to read. */
+#define DATA_CENTERS_MAX 16u
+#define NEEDS_CONFIRM    "needs_confirm"
+#define TOO_MANY         "this node is already running too many operations; wait until one has ended, or use another node"
 
 /* The request and the operation share this struct, and the last of them to end frees it. */
 typedef struct {
@@ -163,12 +164,35 @@ static httpd_next_t respond_when_done(request_t *request, cluster_job_t *job)
 
 /* ---- Requests ---------------------------------------------------------------------------------------------------- */
 
+/* Reads a number of replicas, or an object with a number for each data center. The operation checks the limits. */
+static bool read_replicas(json_t *replicas, cake_cluster_operation_t *operation,
+                          cake_data_center_replicas_t data_centers[DATA_CENTERS_MAX])
+{
+    const char *name;
+    json_t *count;
+    if (!json_is_object(replicas)) {
+        operation->count = (uint32_t)json_integer_value(replicas);
+        return json_integer_value(replicas) >= 1 && json_integer_value(replicas) <= UINT16_MAX;
+    }
+    operation->data_centers = data_centers;
+    json_object_foreach(replicas, name, count)
+    {
+        const json_int_t number = json_integer_value(count);
+        if (operation->data_center_count == DATA_CENTERS_MAX || number < 1 || number > UINT16_MAX)
+            return false;
+        data_centers[operation->data_center_count++] = (cake_data_center_replicas_t){name, (uint32_t)number};
+    }
+    return operation->data_center_count > 0;
+}
+
 /* Returns NULL, or an example of a valid body if the body is invalid. The strings of *operation point into body. */
-static const char *read_operation(json_t *body, cake_cluster_operation_t *operation)
+static const char *read_operation(json_t *body, cake_cluster_operation_t *operation,
+                                  cake_data_center_replicas_t data_centers[DATA_CENTERS_MAX])
 {
     json_int_t number = 1, timeout_ms = 0;
     int drain = 0, confirm = 0;
     const char *keep = NULL, *example;
+    json_t *replicas = NULL;
     bool is_valid;
     if (operation->action == CAKE_CLUSTER_FORGET) {
         example = "{\"node\":4,\"drain\":true,\"confirm\":false}, with a node ID from 1 to 65535";
@@ -184,13 +208,18 @@ static const char *read_operation(json_t *body, cake_cluster_operation_t *operat
         operation->count = (uint32_t)number;
     } else if (operation->action == CAKE_CLUSTER_CREATE_KEYSPACE) {
         json_int_t shards = 64;
-        number = 3;
         example = "{\"name\":\"orders\",\"shards\":64,\"replicas\":3}, with 1 to 1024 shards and 1 to 7 replicas";
-        is_valid = json_unpack(body, "{s:s,s?I,s?I,s?I!}", "name", &operation->keyspace, "shards", &shards, "replicas",
-                               &number, "timeout_ms", &timeout_ms) == 0 &&
+        is_valid = json_unpack(body, "{s:s,s?I,s?o,s?I!}", "name", &operation->keyspace, "shards", &shards, "replicas",
+                               &replicas, "timeout_ms", &timeout_ms) == 0 &&
                    shards >= 1 && shards <= UINT16_MAX;
         operation->shards = (uint32_t)shards;
-        operation->count = (uint32_t)number;
+    } else if (operation->action == CAKE_CLUSTER_ALTER_KEYSPACE) {
+        example = "{\"name\":\"orders\",\"replicas\":5} or {\"name\":\"orders\",\"replicas\":{\"east\":3,\"west\":3}}";
+        is_valid = json_unpack(body, "{s:s,s:o,s?b,s?I!}", "name", &operation->keyspace, "replicas", &replicas,
+                               "confirm", &confirm, "timeout_ms", &timeout_ms) == 0;
+    } else if (operation->action == CAKE_CLUSTER_DELETE_KEYSPACE) {
+        example = "{\"name\":\"orders\"}";
+        is_valid = json_unpack(body, "{s:s,s?I!}", "name", &operation->keyspace, "timeout_ms", &timeout_ms) == 0;
     } else {
         example = "{\"confirm\":true} or {\"confirm\":true,\"keep\":\"5f3a9c0e12d47b61\"}, with the 16 hexadecimal "
                   "digits of a group's ID";
@@ -202,7 +231,7 @@ static const char *read_operation(json_t *body, cake_cluster_operation_t *operat
     operation->confirm = confirm != 0;
     operation->timeout_ms = (uint64_t)timeout_ms;
     is_valid &= number >= 1 && number <= UINT16_MAX && timeout_ms >= 0 && timeout_ms <= TIMEOUT_MAX_MS;
-    return is_valid ? NULL : example;
+    return is_valid && (replicas == NULL || read_replicas(replicas, operation, data_centers)) ? NULL : example;
 }
 
 typedef int (*operation_start_fn)(cake_node_t *node, const cake_cluster_operation_t *operation,
@@ -238,7 +267,8 @@ static httpd_next_t serve_operation(request_t *request, cake_cluster_action_t ac
     const bool is_streamed = request_query_flag(request, "progress");
     cake_cluster_operation_t operation = {.size = sizeof operation, .action = action};
     json_t *body = text->len == 0 ? json_object() : json_loadb(text->data, text->len, JSON_REJECT_DUPLICATES, NULL);
-    const char *example = read_operation(body, &operation);
+    cake_data_center_replicas_t data_centers[DATA_CENTERS_MAX];
+    const char *example = read_operation(body, &operation, data_centers);
     if (example != NULL)
         request_refuse(request, 400, "invalid_argument", "the body must look like %s", example);
     else if (action == CAKE_CLUSTER_CREATE_KEYSPACE)
@@ -270,6 +300,16 @@ httpd_next_t cluster_recover(request_t *request)
 httpd_next_t cluster_create_keyspace(request_t *request)
 {
     return serve_operation(request, CAKE_CLUSTER_CREATE_KEYSPACE);
+}
+
+httpd_next_t cluster_alter_keyspace(request_t *request)
+{
+    return serve_operation(request, CAKE_CLUSTER_ALTER_KEYSPACE);
+}
+
+httpd_next_t cluster_delete_keyspace(request_t *request)
+{
+    return serve_operation(request, CAKE_CLUSTER_DELETE_KEYSPACE);
 }
 
 httpd_next_t cluster_verify_registers(request_t *request)

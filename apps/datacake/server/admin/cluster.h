@@ -8,6 +8,8 @@ httpd_next_t cluster_forget(request_t *request);
 httpd_next_t cluster_replicas(request_t *request);
 httpd_next_t cluster_recover(request_t *request);
 httpd_next_t cluster_create_keyspace(request_t *request);
+httpd_next_t cluster_alter_keyspace(request_t *request);
+httpd_next_t cluster_delete_keyspace(request_t *request);
 httpd_next_t cluster_verify_registers(request_t *request);
 void cluster_end_operation(request_t *request);
 

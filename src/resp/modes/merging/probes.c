@@ -19,7 +19,7 @@ static cake__scatter_part_t *part_at(cake__list_t *link)
 
 static uint64_t key_of(const cake__store_shard_t *shard, cake_dot_t dot)
 {
-    return cake__mix64(dot.actor) + shard->keyspace->definition.first + shard->index;
+    return cake__mix64(dot.actor) + shard->keyspace->serial * CAKE__KEYSPACE_SHARDS_MAX + shard->index;
 }
 
 static void forget_write(cake__session_t *session, write_t *write)

@@ -110,12 +110,13 @@ static void start_routing(cake__resp_context_t *context)
     context->modes[0] = &cake__routing_mode;
 }
 
-/* Returns false if there is no memory. */
+/* Returns false if there is no memory. A database never follows a second sharded keyspace, so a deletion refuses a
+ * keyspace that is served. */
 static bool follow_db(cake__merging_t *merging, cake__resp_db_t *db)
 {
     cake__merging_db_t *state = db->merging;
     cake__sharded_t *keyspace = cake__sharded_find(merging->store, db->keys.name);
-    if (keyspace == NULL)
+    if (keyspace == NULL || (state->sharded != NULL && state->sharded != keyspace))
         return true;
     if (state->sharded == NULL) {
         cake_watch_stop(state->watch);
@@ -126,6 +127,7 @@ static bool follow_db(cake__merging_t *merging, cake__resp_db_t *db)
             start_routing(merging->context);
         merging->shard_dbs.sharded_dbs |= 1u << db->number;
         state->sharded = keyspace;
+        keyspace->is_served = true;
         keyspace->definition.is_cache = state->is_cache;
         state->counter = (cake__key_counter_t){0};
     }
@@ -255,7 +257,7 @@ void cake__shard_dbs_remove(cake__resp_db_t *whole)
         free_shard_db(state->shards[i]);
     }
     cake__free(whole->context->alloc, state->shards);
-    state->sharded->definition.is_cache = false;
+    state->sharded->is_served = state->sharded->definition.is_cache = false;
     whole->context->merging->shard_dbs.sharded_dbs &= ~(1u << whole->number);
 }
 
