@@ -47,6 +47,8 @@ def test_the_map_of_the_shards_and_pausing(cluster):
         assert node.ask("GET", "/cluster/shards").json()["paused"]
         assert node.ask("POST", "/cluster/keyspaces", '{"name": "orders", "shards": 2, "replicas": 1}').status == 200
         browser.see("Keyspace orders")
+        browser.see("2 shards", ".badge")
+        browser.wait("all('th').some(heading => heading.textContent === 'Moves')")
 
 
 def test_the_health_follows_the_cluster(cluster):

@@ -13,4 +13,9 @@ int cake__cluster_verify_registers(cake_node_t *node, const cake_cluster_operati
  * event loop thread. */
 int cake__cluster_is_paused(cake_node_t *node);
 
+/* Reports each sharded keyspace in which moves have started or ended since the previous call. The function blocks, and
+ * the callback runs on the event loop thread. Returns 0 or CAKE_ECLOSED. */
+typedef void (*cake__moves_fn)(void *arg, const char *keyspace, unsigned started, unsigned ended, unsigned running);
+int cake__cluster_take_moves(cake_node_t *node, cake__moves_fn fn, void *arg);
+
 #endif

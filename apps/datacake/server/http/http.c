@@ -1,5 +1,6 @@
 /* http.c: the REST side as a whole: its start, what it does once a second, and how it ends. */
 #include "server/http/group_metrics.h"
+#include "server/http/move_events.h"
 #include "server/http/certificate.h"
 #include "server/http/request.h"
 
@@ -103,6 +104,7 @@ static void *run_ticks(void *arg)
         pthread_mutex_unlock(&http->lock);
         http_wake_for_room(http);
         tell_sessions(http);
+        move_events_tick(http);
         http_tell_tokens(http);
         watch_tick(http);
         group_metrics_tick(http);

@@ -205,6 +205,7 @@ struct http {
     latency_t latencies[HTTP_METHOD_COUNT]; /* in the order of their bits */
     cake_store_stats_t sessions_told;       /* sessions that events have told; only ticks use this and the next */
     uint64_t sessions_next_ms;
+    uint64_t moves_next_ms;           /* The next event about moves may follow at this time. */
     uint64_t groups_next_ms;          /* The tick thread next collects the metrics of groups at this time. */
     atomic_bool is_collecting_groups; /* Such a collection is running. */
     _Atomic int64_t certificate_expiry[CERTIFICATE_USES];

@@ -1,5 +1,5 @@
-// This view shows which shard owns each bucket of the sharded databases, and lists the shards of the databases and
-// keyspaces with their moves.
+// This view shows which shard owns each bucket of the sharded databases, and lists the shards of the databases with their
+// moves. It summarizes each keyspace by node, and lists only those of its shards that move or have a problem.
 import { getJson, request } from "./api.js";
 import { fill, h, patch } from "./dom.js";
 import { count, duration, plural, sentence, size } from "./format.js";
@@ -60,26 +60,63 @@ const COLUMNS = [
 
 const STATES = {
   healthy: ["Healthy", "ok"], under_replicated: ["Under-replicated", "warning"],
-  unavailable: ["Unavailable", "critical"], loading: ["Loading", "critical"],
+  unavailable: ["Unavailable", "critical"], loading: ["Loading", "critical"], lost: ["Lost", "critical"],
 };
 
 const KEYSPACE_COLUMNS = [
   ["Shard", ({ number }) => h("strong", `Shard ${number}`)],
-  ["Status", ({ state, incoming }) =>
-    [badge(...STATES[state]), incoming.length > 0 && h("p.muted", `Copying to node ${incoming.join(", ")}`)]],
+  ["Status", ({ state, incoming, bytes, copied_bytes }) => [badge(...STATES[state]), incoming.length > 0 &&
+    h("p.muted", `Copying to node ${incoming.join(", ")}: ${size(copied_bytes)} of ${size(bytes)}`)]],
   ["Replicas", ({ replicas, missing }) =>
     h("div.chips", replicas.map(id => badge(`Node ${id}`, missing.includes(id) ? "critical" : undefined)))],
   ["Documents", ({ documents, replicas, missing }) => missing.length === replicas.length ? "–" : count(documents)],
 ];
 
-const keyspaceCard = ({ name, documents, shards }) =>
-  card(`Keyspace ${name}`, badge(plural(documents, "document")), table(KEYSPACE_COLUMNS, shards));
+const sumOf = (shards, member) => shards.reduce((sum, shard) => sum + shard[member], 0);
+
+function shareOf(node, shards) {
+  const having = role => shards.filter(shard => shard[role].includes(node.id));
+  return { ...node, held: having("replicas"), arriving: having("incoming"), erasing: having("former") };
+}
+
+const nodeStatus = ({ responded, leaving, full, lacks_room }) => !responded ? badge("No response", "critical")
+  : leaving ? badge("Leaving", "info") : full || lacks_room ? badge("Disk too full", "warning") : badge("Up", "ok");
+
+function nodeMoves({ arriving, erasing }) {
+  if (arriving.length + erasing.length === 0) return "–";
+  const progress = `${size(sumOf(arriving, "copied_bytes"))} of ${size(sumOf(arriving, "bytes"))}`;
+  return [arriving.length > 0 && h("p", `Copying ${plural(arriving.length, "shard")}: ${progress}`),
+    erasing.length > 0 && h("p", `Erasing ${plural(erasing.length, "shard")}`)];
+}
+
+const NODE_COLUMNS = [
+  ["Node", ({ id }) => h("strong", `Node ${id}`)],
+  ["Status", nodeStatus],
+  ["Shards", ({ held }) => count(held.length)],
+  ["Documents", ({ held }) => count(sumOf(held, "documents"))],
+  ["Size", ({ held }) => size(sumOf(held, "bytes"))],
+  ["Moves", nodeMoves],
+];
+
+function keyspaceCard({ name, documents, replicas, data_centers, resizing, deleted, shards }, nodes) {
+  if (deleted) {
+    return card(`Keyspace ${name}`, badge("Deleted", "info"),
+      empty("The name is still reserved", "Every node must first erase its copies, or be removed."));
+  }
+  const counts = Object.entries(data_centers).map(([center, number]) => `${number} in ${center}`).join(", ");
+  const notable = shards.filter(({ state, incoming }) => state !== "healthy" || incoming.length > 0);
+  return card(`Keyspace ${name}`, [
+    resizing && badge("Changing replicas", "info"), badge(plural(shards.length, "shard")),
+    badge(plural(replicas, "replica") + (counts && ` (${counts})`)), badge(plural(documents, "document")),
+  ], table(NODE_COLUMNS, nodes.map(node => shareOf(node, shards))),
+  notable.length > 0 && table(KEYSPACE_COLUMNS, notable));
+}
 
 const togglePause = paused => request("POST", `cluster/shards/${paused ? "resume" : "pause"}`)
   .then(() => toast(paused ? "The moves were resumed." : "The moves were paused."), error => toast(error.message));
 
 function layout({ paused, misplaced_buckets, unserved_buckets, databases, shards, store }) {
-  const keyspaces = store.keyspaces.map(keyspaceCard);
+  const keyspaces = store.keyspaces.map(keyspace => keyspaceCard(keyspace, store.nodes));
   const pause = [paused && badge("Paused", "warning"),
     session.admin && button(paused ? "Resume moves" : "Pause moves", () => togglePause(paused))];
   if (databases.length === 0 && keyspaces.length > 0) return [card("Moves", pause), keyspaces];
