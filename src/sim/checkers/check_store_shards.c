@@ -147,6 +147,8 @@ static bool is_placed(cake__trial_t *trial, const cake__observed_shard_t *shard,
 
 bool cake__are_shards_placed(cake__trial_t *trial, char *why, size_t size)
 {
+    if (trial->shards != NULL && trial->shards->has_changes && !cake__keyspace_changes_have_ended(trial, why, size))
+        return false;
     CAKE__OBSERVED_SHARDS_FOR_EACH(shard, trial)
     {
         if (!is_placed(trial, shard, why, size))

@@ -124,6 +124,8 @@ cake_cluster_operation_t cake__creation_of(const cake__observed_space_t *space)
 void cake__store_shards_create(cake__trial_t *trial)
 {
     struct cake__trial_shards *all = trial->shards;
+    if (all != NULL)
+        cake__keyspace_changes_prepare(trial);
     for (uint32_t i = 0; all != NULL && i < all->space_count && !cake__has_failed(trial); i++) {
         const cake_cluster_operation_t operation = cake__creation_of(&all->spaces[i]);
         cake_cluster_outcome_t outcome = CAKE_CLUSTER_OUTCOME_INIT;
@@ -250,6 +252,8 @@ void cake__store_shards_start(cake__trial_t *trial)
 {
     if (trial->shards != NULL && trial->shards->is_created && trial->shards->resize_ms != 0)
         on_resize(trial);
+    if (trial->shards != NULL && trial->shards->is_created)
+        cake__keyspace_changes_start(trial);
 }
 
 void cake__store_shards_heal(cake__trial_t *trial)
@@ -343,6 +347,8 @@ static void observe(cake__trial_node_t *node, const cake__store_shard_t *local)
 {
     cake__observed_shard_t *shard = cake__observed_shard(node->trial, cake__slice_str(local->name));
     const uint64_t now_ns = cake__world_now_ns(node->trial->world);
+    if (shard == NULL) /* The scratch keyspace has no clients. */
+        return;
     uint64_t *until_ns = &shard->voter_until_ns[node->id - 1];
     if (cake__shard_is_local(local) && *until_ns != CAKE_NEVER)
         shard->voter_from_ns[node->id - 1] = now_ns;

@@ -38,6 +38,7 @@ typedef struct cake__observed_space {
 
 struct cake__trial_shards {
     bool is_created;
+    bool has_changes; /* An operator changes and deletes keyspaces (keyspace_changes.c). */
     bool has_watches; /* Every node watches all keyspaces, which is too costly for most runs. */
     uint32_t space_count;
     cake__observed_space_t spaces[CAKE__SHARDED_SPACES_MAX + CAKE__KIND_SPACES + 1];
@@ -55,6 +56,13 @@ struct cake__trial_shards {
 #define CAKE__OBSERVED_SHARDS_FOR_EACH(shard, trial)                                                                   \
     for (cake__observed_shard_t *shard = cake__next_shard(trial, NULL); shard != NULL;                                 \
          shard = cake__next_shard(trial, shard))
+
+/* ---- keyspace_changes.c ---- */
+
+void cake__keyspace_changes_prepare(cake__trial_t *trial); /* Time passes in this function. */
+void cake__keyspace_changes_start(cake__trial_t *trial);
+/* Takes the replica counts from the plan, and returns whether every change and every deletion has finished. */
+bool cake__keyspace_changes_have_ended(cake__trial_t *trial, char *why, size_t size);
 
 /* ---- store_shards.c. The functions of the first group do nothing in other workloads. ---- */
 

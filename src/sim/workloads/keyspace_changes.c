@@ -1,0 +1,84 @@
+/* keyspace_changes.c changes the replica counts of the sharded keyspaces during the faults, and deletes a keyspace.
+ *
+ * The *scratch keyspace* is created before all others and has no clients. Its deletion renumbers the shards of the
+ * clients while those shards move, so the usual checkers notice a message that reaches the wrong shard. */
+#include <stdio.h>
+
+#include "sim/workloads/store_shards.h"
+
+#define SCRATCH_NAME   "scratch"
+#define CHANGES_ONE_IN 3u
+#define CHANGE_MS      3000u
+#define TIMEOUT_MS     2000u
+#define REPLICAS_MAX   5u
+
+static uint32_t below(cake__trial_t *trial, uint64_t bound)
+{
+    return (uint32_t)cake__below(trial, CAKE__TRIAL_DRAW_SHARDS, bound);
+}
+
+void cake__keyspace_changes_prepare(cake__trial_t *trial)
+{
+    trial->shards->has_changes = !cake__has_operator_workload(trial) && below(trial, CHANGES_ONE_IN) == 0;
+    if (!trial->shards->has_changes)
+        return;
+    const cake_cluster_operation_t creation = {.size = sizeof creation,
+                                               .action = CAKE_CLUSTER_CREATE_KEYSPACE,
+                                               .keyspace = SCRATCH_NAME,
+                                               .shards = 1 + below(trial, 2),
+                                               .count = (uint32_t)cake__min_u64(trial->options.nodes, 2)};
+    cake_cluster_outcome_t outcome = CAKE_CLUSTER_OUTCOME_INIT;
+    if (cake_cluster_operate(cake__draw_member(trial, CAKE__TRIAL_DRAW_SHARDS)->node, &creation, &outcome) != 0)
+        cake__violation(trial, "placement", "the scratch keyspace was not created: %.200s", outcome.message);
+}
+
+static void on_outcome(int err, const cake_cluster_outcome_t *outcome, void *node)
+{
+    cake__note_of(node, CAKE__MARK_EVENT, "a change of a keyspace has ended with %s: %.200s", cake_err_name(err),
+                  outcome->message);
+}
+
+/* A keyspace keeps at least two replicas, because the checkers expect that it survives the loss of a disk. */
+static void on_change(void *arg)
+{
+    cake__trial_t *trial = arg;
+    cake__trial_node_t *node = cake__next_client(trial, CAKE__TRIAL_DRAW_SHARDS, CHANGE_MS, on_change);
+    const cake__observed_space_t *space = &trial->shards->spaces[below(trial, trial->shards->space_count)];
+    const bool deletes = below(trial, 3) == 0;
+    if (node == NULL || (!deletes && space->replicas < 2))
+        return;
+    const cake_cluster_operation_t operation = {.size = sizeof operation,
+                                                .action = deletes ? CAKE_CLUSTER_DELETE_KEYSPACE
+                                                                  : CAKE_CLUSTER_ALTER_KEYSPACE,
+                                                .keyspace = deletes ? SCRATCH_NAME : space->name,
+                                                .count = 2 + below(trial, REPLICAS_MAX - 1),
+                                                .confirm = true,
+                                                .timeout_ms = TIMEOUT_MS};
+    (void)cake_cluster_operate_async(node->node, &operation, on_outcome, node);
+}
+
+void cake__keyspace_changes_start(cake__trial_t *trial)
+{
+    if (trial->shards->has_changes)
+        cake__world_at(trial->world, cake__world_now_ns(trial->world), on_change, trial);
+}
+
+bool cake__keyspace_changes_have_ended(cake__trial_t *trial, char *why, size_t size)
+{
+    CAKE__MEMBERS_FOR_EACH(node, trial)
+    {
+        for (const cake__sharded_t *keyspace = node->store->sharded; keyspace != NULL; keyspace = keyspace->next) {
+            const cake__observed_shard_t *shard =
+                cake__observed_shard(trial, cake__slice_str(keyspace->shards[0].name));
+            if (shard != NULL)
+                shard->space->replicas = keyspace->definition.replicas;
+            const bool can_resize = keyspace->definition.replicas <= cake__member_count(trial);
+            if (!cake__sharded_is_deleted(keyspace) && !(keyspace->definition.is_resizing && can_resize))
+                continue;
+            snprintf(why, size, "node %u has not finished the change of keyspace %.32s", node->id,
+                     keyspace->definition.name);
+            return false;
+        }
+    }
+    return true;
+}
