@@ -50,8 +50,12 @@ typedef struct cake_lock_options {
     /* The node calls this function once if the lock is lost before it is released. The function runs on the event loop
      * thread and must not block. You must still call cake_lock_release, from another thread. Default: no callback. */
     void (*lost)(void *arg);
-    /* The node passes this pointer to the lost callback. */
+    /* The node passes this pointer to the callbacks lost and is_canceled. */
     void *arg;
+    /* If this optional callback returns true, cake_lock_take ends with CAKE_ECANCELED. The callback runs on the calling
+     * thread and, ten times per second, on the event loop thread. It must not block. An attempt that is in flight
+     * finishes first, and the call releases the lock if that attempt has acquired it. */
+    bool (*is_canceled)(void *arg);
 } cake_lock_options_t;
 
 /* This macro initializes a cake_lock_options_t with the defaults. */
@@ -64,6 +68,7 @@ typedef struct cake_lock_options {
  * Returns 0, a common error, or one of these errors:
  *
  * - CAKE_ECONFLICT: Another client still holds the lock after wait_ms.
+ * - CAKE_ECANCELED: The callback is_canceled has returned true, and the call has not left the lock acquired.
  * - CAKE_EUNCERTAIN: The acceptors may have granted the lock, but the caller does not hold it. The lock may be
  *   unavailable to all clients until one lease has passed.
  * - CAKE_EINVAL: The name is empty or too long, or lease_ms is out of range. */

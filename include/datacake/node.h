@@ -121,7 +121,8 @@ typedef struct cake_node_config {
     uint32_t max_blocking;       /* default 1,024; as in cake_rpc_server_config_t */
     /* Empty nodes create a new cluster once all seeds have been up for about one second. This option also requires that
      * many empty nodes, including this node. With CAKE_BOOTSTRAP_NEVER, the node only joins an existing cluster.
-     * Default: 0, which requires only the seeds. */
+     * Default: 0, which requires only the seeds. A lone in-memory node without seeds that listens on port 0 then
+     * serves immediately, because no earlier cluster can know its address. */
     uint64_t bootstrap_expect;
 } cake_node_config_t;
 

@@ -14,6 +14,17 @@ void cake__bootstrap_restart(cake_node_t *node)
     node->bootstrap.polled_ns = cake__now_ns(node->env);
 }
 
+bool cake__bootstrap_is_isolated(const cake_node_t *node)
+{
+    if (!node->bootstrap.is_address_new || cake__node_has_other_seeds(node))
+        return false;
+    for (size_t i = 0; i < node->told_count; i++) {
+        if (node->told[i].member.node_id != node->id)
+            return false;
+    }
+    return true;
+}
+
 static uint64_t advance_quiet_ms(cake_node_t *node)
 {
     cake__bootstrap_t *bootstrap = &node->bootstrap;

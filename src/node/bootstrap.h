@@ -11,7 +11,10 @@
  *
  * A survivor contacts a missing replica or seed every 300 ms (gossip/seek.c), and pings a member that it still
  * considers alive every second. A reachable survivor therefore becomes a member within that period, and the layers
- * then find its data. */
+ * then find its data.
+ *
+ * No survivor can contact a node whose port the operating system has just chosen. If such a node has no seeds and has
+ * met no member, it is *isolated*, and a layer that keeps its data in memory skips the quiet period. */
 #ifndef CAKE_NODE_BOOTSTRAP_H
 #define CAKE_NODE_BOOTSTRAP_H
 
@@ -48,9 +51,10 @@ typedef struct cake__bootstrap_status {
 } cake__bootstrap_status_t;
 
 typedef struct cake__bootstrap {
-    uint64_t expect;    /* bootstrap_expect of the node's configuration */
-    uint64_t quiet_ns;  /* The node has listened for this long since the members last changed. */
-    uint64_t polled_ns; /* quiet_ns covers the time until then. */
+    uint64_t expect;     /* bootstrap_expect of the node's configuration */
+    uint64_t quiet_ns;   /* The node has listened for this long since the members last changed. */
+    uint64_t polled_ns;  /* quiet_ns covers the time until then. */
+    bool is_address_new; /* The operating system has chosen the public port in this run. */
 } cake__bootstrap_t;
 
 /* All functions run on the loop thread. */
@@ -59,6 +63,8 @@ typedef struct cake__bootstrap {
  * this function as often as cake__bootstrap_poll_ms says. */
 cake__bootstrap_status_t cake__bootstrap_poll(cake_node_t *node, const cake__bootstrap_view_t *view);
 uint64_t cake__bootstrap_poll_ms(const cake__bootstrap_status_t *status);
+/* Returns whether the node is isolated, so that the quiet period cannot reveal an existing cluster. */
+bool cake__bootstrap_is_isolated(const cake_node_t *node);
 /* Restarts the quiet period, because a member has joined, restarted or changed its status. */
 void cake__bootstrap_restart(cake_node_t *node);
 

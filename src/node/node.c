@@ -306,6 +306,7 @@ static int open_ports(cake_node_t *node)
         node->env->ops->datagram_close(node->datagram, ignore, NULL);
         node->datagram = NULL;
     }
+    node->bootstrap.is_address_new = takes_any && node->public_addr.port == 0;
     if (node->public_addr.family == 0)
         node->public_addr = node->listen_addr;
     if (node->public_addr.port == 0)

@@ -57,8 +57,6 @@ static int take_change(cake_registers_t *registers, const cake_register_request_
     return request->id == NULL || change->verb == CAKE__PAXOS_READ ? 0 : take_id(registers, request->id, change);
 }
 
-static void wake_waiter(const cake_register_result_t *result, void *arg);
-
 static void begin_posted(void *arg)
 {
     cake__register_call_t *call = arg;
@@ -93,7 +91,8 @@ int cake__register_start(cake_registers_t *registers, const cake_register_reques
     call->fn = fn;
     call->arg = arg;
     call->ends_with_rescue = extras.ends_with_rescue;
-    call->is_abandoned = fn == wake_waiter ? NULL : request.is_abandoned;
+    call->awaits_outcome = extras.awaits_outcome;
+    call->is_abandoned = request.is_abandoned;
     if (call->is_abandoned != NULL)
         call->delayed_ns =
             extras.delayed_ns != 0 ? extras.delayed_ns : cake__deadline_ns(registers->env, CAKE__DELAYED_MS);
@@ -125,7 +124,15 @@ typedef struct waiting {
     cake_env_t *env;
     cake_gate_t gate;
     cake_register_result_t *result;
+    bool (*is_canceled)(void *arg);
+    void *arg;
 } waiting_t;
+
+static bool is_waiter_canceled(void *arg)
+{
+    const waiting_t *waiting = arg;
+    return waiting->is_canceled(waiting->arg);
+}
 
 static void wake_waiter(const cake_register_result_t *result, void *arg)
 {
@@ -134,33 +141,44 @@ static void wake_waiter(const cake_register_result_t *result, void *arg)
     waiting->env->ops->gate_open(waiting->env, &waiting->gate);
 }
 
-static int wait_for(cake_registers_t *registers, const cake_register_request_t *request, cake_register_result_t *result)
+static int wait_for(cake_registers_t *registers, const cake_register_request_t *given, waiting_t *waiting)
 {
+    cake_register_request_t request = CAKE_REGISTER_REQUEST_INIT;
+    if (registers == NULL || given == NULL || cake__options_copy(&request, sizeof request, given) != 0)
+        return CAKE_EINVAL;
+    request.is_abandoned = waiting->is_canceled != NULL ? is_waiter_canceled : NULL;
     int err = cake__callers_enter(&registers->callers);
     if (err != 0)
         return err;
-    cake_env_t *env = registers->env;
-    waiting_t waiting = {.env = env, .result = result};
-    env->ops->gate_init(env, &waiting.gate);
-    err = env->ops->on_loop(env) ? CAKE_EDEADLK : cake_register_async(registers, request, wake_waiter, &waiting);
+    cake_env_t *env = waiting->env = registers->env;
+    const cake__register_extras_t extras = {.awaits_outcome = true,
+                                            .delayed_ns = 1}; /* The polling begins immediately. */
+    env->ops->gate_init(env, &waiting->gate);
+    err =
+        env->ops->on_loop(env) ? CAKE_EDEADLK : cake__register_start(registers, &request, extras, wake_waiter, waiting);
     cake__callers_leave(&registers->callers);
     if (err == 0)
-        env->ops->gate_wait(env, &waiting.gate);
-    env->ops->gate_destroy(env, &waiting.gate);
+        env->ops->gate_wait(env, &waiting->gate);
+    env->ops->gate_destroy(env, &waiting->gate);
     return err;
 }
 
-int cake_register_call(cake_registers_t *registers, const cake_register_request_t *request,
-                       cake_register_result_t *result)
+int cake__register_call_cancelable(cake_registers_t *registers, const cake_register_request_t *request,
+                                   bool (*is_canceled)(void *arg), void *arg, cake_register_result_t *result)
 {
-    if (result == NULL)
-        return CAKE_EINVAL;
-    int err = registers == NULL ? CAKE_EINVAL : wait_for(registers, request, result);
+    waiting_t waiting = {.result = result, .is_canceled = is_canceled, .arg = arg};
+    const int err = wait_for(registers, request, &waiting);
     if (err != 0) {
         *result = (cake_register_result_t){.err = err};
         snprintf(result->message, sizeof result->message, "%s", cake_strerror(err));
     }
     return result->err;
+}
+
+int cake_register_call(cake_registers_t *registers, const cake_register_request_t *request,
+                       cake_register_result_t *result)
+{
+    return result == NULL ? CAKE_EINVAL : cake__register_call_cancelable(registers, request, NULL, NULL, result);
 }
 
 /* doc and version may be NULL. */

@@ -104,19 +104,29 @@ void cake__register_end(cake__register_call_t *call, const cake__found_t *found)
     cake__free(registers->alloc, call);
 }
 
+static bool has_left(const cake__register_call_t *call)
+{
+    return call->change.was_sent || call->state == CAKE__CALL_FORWARDED || call->change.twins == CAKE__TWINS_ANYWHERE;
+}
+
 /* Whatever has left this node may yet be chosen. */
+static bool may_be_chosen(const cake__register_call_t *call)
+{
+    return has_left(call) && call->change.verb != CAKE__PAXOS_READ;
+}
+
 void cake__register_fail(cake__register_call_t *call, int err)
 {
-    cake__paxos_change_t *change = &call->change;
-    change->was_sent |= call->state == CAKE__CALL_FORWARDED || change->twins == CAKE__TWINS_ANYWHERE;
-    bool is_out = change->was_sent && change->verb != CAKE__PAXOS_READ;
-    change->outcome = (cake__paxos_outcome_t){.err = is_out ? CAKE_EUNCERTAIN : err};
+    call->change.was_sent = has_left(call);
+    call->change.outcome = (cake__paxos_outcome_t){.err = may_be_chosen(call) ? CAKE_EUNCERTAIN : err};
     cake__register_end(call, NULL);
 }
 
 static void end_if_abandoned(void *arg)
 {
     cake__register_call_t *call = arg;
+    if (call->awaits_outcome && may_be_chosen(call))
+        return;
     if (call->is_abandoned(call->arg))
         cake__register_fail(call, CAKE_ENOTENOUGHNODES);
     else
@@ -179,7 +189,7 @@ static bool is_hopeless(const cake__register_call_t *call, int *err)
 static void route(cake__register_call_t *call)
 {
     if (cake__configuration(call->registers)->set == 0) {
-        cake__acceptors_wanted(call->registers);
+        cake__acceptors_wanted(call->registers, call->is_counted);
         cake__register_pause(call, LOOK_AGAIN_MS);
     } else if (call->change.verb == CAKE__PAXOS_READ && call->kind != CAKE__CALL_HERE &&
                call->kind != CAKE__CALL_REWRITE && call->kind != CAKE__CALL_REVERT) {

@@ -44,6 +44,7 @@ typedef struct cake__register_call {
     bool is_counted;       /* a caller's */
     bool has_future_id;    /* The time in the caller's ID is far ahead of most clocks of the cluster. */
     bool ends_with_rescue; /* See cake__register_extras_t. */
+    bool awaits_outcome;   /* See cake__register_extras_t. */
     unsigned forwards;
     uint64_t pause_ms; /* the next one */
     bool has_read;     /* a wait, once at least */

@@ -214,11 +214,13 @@ static void step(void *arg)
         cake__repair_step(registers);
 }
 
-void cake__acceptors_wanted(cake_registers_t *registers)
+void cake__acceptors_wanted(cake_registers_t *registers, bool is_client)
 {
-    if (!registers->controller->is_wanted)
-        cake__timer_arm_ms(registers->env, &registers->controller->step, 0);
-    registers->controller->is_wanted = true;
+    cake__controller_t *controller = registers->controller;
+    if (!controller->is_wanted || (is_client && !controller->has_client))
+        cake__timer_arm_ms(registers->env, &controller->step, 0);
+    controller->is_wanted = true;
+    controller->has_client |= is_client;
 }
 
 void cake__controller_renew(cake_registers_t *registers)

@@ -90,6 +90,7 @@ typedef struct cake__controller {
 
     cake_timer_t tick, step;
     bool is_wanted, is_busy;
+    bool has_client; /* A call that is not private has found no acceptors. */
     cake__record_copy_t copy;
     cake__choice_t choice;
     cake__leaving_t leaving;

@@ -6,6 +6,7 @@
  * member has no registers. Every such member must confirm that directly during the prepare phase. */
 #include "node/identity.h"
 #include "register/controller.h"
+#include "register/serve.h"
 #include "register/view.h"
 #include "store/replicas/join.h"
 
@@ -44,13 +45,21 @@ static bool is_empty(const cake_registers_t *registers)
     return cake__identity(registers->node) == NULL && (store == NULL || !store->joining->was_replica);
 }
 
+/* An isolated node waits until a client needs the registers. Nodes that a program starts one after the other therefore
+ * still begin with several voters. */
+static bool may_skip_quiet_period(const cake_registers_t *registers)
+{
+    const bool is_in_memory = (registers->serving->disk.storage->ops->flags & CAKE_STORAGE_INLINE) != 0;
+    return is_in_memory && registers->controller->has_client && cake__bootstrap_is_isolated(registers->node);
+}
+
 /* Only a cluster that is clearly new gets the short period. Otherwise, and if the program has set patience_ms, the
  * periods are those that registers.h documents for that option. */
 static uint64_t quiet_ms(const cake_registers_t *registers, bool has_all)
 {
     const uint64_t patience_ms = registers->options.patience_ms;
     if (has_all && is_empty(registers) && !registers->has_patience)
-        return CAKE__BOOTSTRAP_QUIET_MS;
+        return may_skip_quiet_period(registers) ? 0 : CAKE__BOOTSTRAP_QUIET_MS;
     if (has_all && registers->options.store != NULL && cake__addr_is_loopback(&registers->node->listen_addr))
         return cake__min_u64(patience_ms / 2, cake__max_u64(patience_ms / 30, CAKE__BOOTSTRAP_QUIET_MS));
     return patience_ms / 2;

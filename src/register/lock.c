@@ -19,7 +19,9 @@ struct cake_lock {
     atomic_uint_fast64_t until_ns; /* 0: it is lost */
     uint64_t sent_ns;              /* the last renewal */
     cake_timer_t renewal, end;
-    bool may_be_taken; /* by one of the tries so far */
+    uint64_t granted;  /* This is the token of the last attempt that has succeeded, or 0. */
+    bool is_uncertain; /* An attempt may have acquired the lock with an unknown token. */
+    bool is_canceled;  /* The callback is_canceled has returned true. */
     bool is_renewing;  /* then it is freed by the result, if it has left the list */
     char name[];
 };
@@ -132,6 +134,22 @@ static int call_surely(cake_registers_t *registers, cake_register_request_t requ
     return err;
 }
 
+/* The event loop thread calls this function only while the calling thread waits for it. */
+static bool is_canceled(void *arg)
+{
+    cake_lock_t *lock = arg;
+    if (!lock->is_canceled && lock->options.is_canceled != NULL)
+        lock->is_canceled = lock->options.is_canceled(lock->options.arg);
+    return lock->is_canceled;
+}
+
+static int call_until_canceled(cake_lock_t *lock, const cake_register_request_t *request,
+                               cake_register_result_t *result)
+{
+    const bool may_cancel = lock->options.is_canceled != NULL;
+    return cake__register_call_cancelable(lock->registers, request, may_cancel ? is_canceled : NULL, lock, result);
+}
+
 /* *found: the token of who has it. One that has taken much of its lease to come is renewed first. */
 static int try_to_take(cake_lock_t *lock, uint64_t *found)
 {
@@ -139,10 +157,13 @@ static int try_to_take(cake_lock_t *lock, uint64_t *found)
     lock->token = 0;
     cake_register_request_t request = request_for(lock, CAKE_REGISTER_PUT);
     request.value = lock->options.holder;
+    request.timeout_ms = PATIENCE * lock->registers->options.timeout_ms;
     lock->sent_ns = cake__now_ns(env);
-    int err = call_surely(lock->registers, request, found);
-    lock->token = *found;
-    lock->may_be_taken |= err == 0 || err == CAKE_EUNCERTAIN;
+    cake_register_result_t result;
+    int err = call_until_canceled(lock, &request, &result);
+    lock->token = *found = result.version;
+    lock->granted = err == 0 ? lock->token : lock->granted;
+    lock->is_uncertain |= err == CAKE_EUNCERTAIN;
     if (err != 0 || cake__now_ns(env) - lock->sent_ns < lease_ns(lock) / 3)
         return err;
     lock->sent_ns = cake__now_ns(env);
@@ -150,30 +171,64 @@ static int try_to_take(cake_lock_t *lock, uint64_t *found)
     return err == 0 && cake__now_ns(env) - lock->sent_ns >= lease_ns(lock) ? CAKE_EUNCERTAIN : err;
 }
 
-/* A wait outlasts the want of a majority, which a change does not. */
+/* Waits until the version of the lock's register differs from *version, and stores the new version there. */
+static int await_change(cake_lock_t *lock, uint64_t timeout_ms, uint64_t *version)
+{
+    const cake_register_request_t request = {.size = sizeof request,
+                                             .verb = CAKE_REGISTER_WAIT,
+                                             .expected = *version,
+                                             .keyspace = CAKE_LOCKS,
+                                             .key = cake_key_str(lock->name),
+                                             .timeout_ms = timeout_ms};
+    cake_register_result_t result;
+    const int err = call_until_canceled(lock, &request, &result);
+    *version = cake_doc_timestamp(result.doc);
+    cake_doc_free(result.doc);
+    return err;
+}
+
+/* A wait outlasts the want of a majority, which a change does not. A cancellation does not interrupt an attempt that has been sent, because only its result has the token that releases the lock. */
 static int take(cake_lock_t *lock)
 {
-    cake_registers_t *registers = lock->registers;
-    const uint64_t deadline_ns = cake__deadline_ns(registers->env, lock->options.wait_ms);
+    cake_env_t *env = lock->registers->env;
+    const uint64_t deadline_ns = cake__deadline_ns(env, lock->options.wait_ms);
     uint64_t found;
-    for (;;) {
+    while (!is_canceled(lock)) {
         const int err = try_to_take(lock, &found);
         if (err != CAKE_ECONFLICT && err != CAKE_EUNCERTAIN && err != CAKE_ENOTENOUGHNODES)
             return err;
         found = err == CAKE_ECONFLICT && found != 0 ? found : UINT64_MAX; /* 0: it ended before it was renewed */
-        do {
-            const uint64_t now_ns = cake__now_ns(registers->env);
-            cake_doc_t *doc = NULL;
-            int waited = now_ns >= deadline_ns
-                             ? err
-                             : cake_register_wait(registers, CAKE_LOCKS, cake_key_str(lock->name), found,
-                                                  (deadline_ns - now_ns) / CAKE_NS_PER_MS + 1, &doc);
+        while (found != 0 && !is_canceled(lock)) {
+            const uint64_t now_ns = cake__now_ns(env);
+            const int waited =
+                now_ns >= deadline_ns ? err : await_change(lock, (deadline_ns - now_ns) / CAKE_NS_PER_MS + 1, &found);
             if (waited != 0)
                 return waited == CAKE_ETIMEDOUT ? CAKE_ECONFLICT : waited;
-            found = cake_doc_timestamp(doc);
-            cake_doc_free(doc);
-        } while (found != 0);
+        }
     }
+    return CAKE_ECANCELED;
+}
+
+/* Releases the lock if an attempt of a canceled call has acquired it. */
+static void undo_grant(cake_lock_t *lock)
+{
+    uint64_t version;
+    if (lock->granted == 0)
+        return;
+    lock->token = lock->granted;
+    const int err = call_surely(lock->registers, request_for(lock, CAKE_REGISTER_DEL), &version);
+    if (err == 0 || err == CAKE_ECONFLICT || err == CAKE_ENOTFOUND)
+        lock->granted = 0;
+}
+
+static int take_or_undo(cake_lock_t *lock)
+{
+    int err = take(lock);
+    if (is_canceled(lock)) {
+        undo_grant(lock);
+        err = CAKE_ECANCELED;
+    }
+    return err != 0 && (lock->granted != 0 || lock->is_uncertain) ? CAKE_EUNCERTAIN : err;
 }
 
 int cake_lock_take(cake_registers_t *registers, const char *name, const cake_lock_options_t *given, cake_lock_t **out)
@@ -200,9 +255,7 @@ int cake_lock_take(cake_registers_t *registers, const char *name, const cake_loc
         memcpy(lock->name, name, strlen(name) + 1);
         cake__list_init(&lock->link);
     }
-    err = lock == NULL ? CAKE_ENOMEM : take(lock);
-    if (err != 0 && lock != NULL && lock->may_be_taken)
-        err = CAKE_EUNCERTAIN;
+    err = lock == NULL ? CAKE_ENOMEM : take_or_undo(lock);
     if (err == 0 && (err = cake__registers_run(registers, keep, lock)) == 0)
         *out = lock;
     else

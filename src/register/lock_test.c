@@ -197,6 +197,77 @@ static void a_clock_that_was_ahead_keeps_nobody_from_a_lock(void **state)
     voting_close(&voting);
 }
 
+typedef struct {
+    voting_t *voting;
+    uint64_t at_ns;
+} cancellation_t;
+
+static bool is_canceled(void *arg)
+{
+    const cancellation_t *cancellation = arg;
+    return cake__world_now_ns(cancellation->voting->cluster.world) >= cancellation->at_ns;
+}
+
+/* Node 4 waits for the lock without a timeout, and the wait is canceled after delay_ns. */
+static int take_and_cancel(voting_t *voting, uint64_t delay_ns)
+{
+    cancellation_t cancellation = {voting, cake__world_now_ns(voting->cluster.world) + delay_ns};
+    const cake_lock_options_t options = {.size = sizeof options,
+                                         .lease_ms = 60000,
+                                         .wait_ms = CAKE_NO_TIMEOUT,
+                                         .is_canceled = is_canceled,
+                                         .arg = &cancellation};
+    cake_lock_t *lock;
+    const int err = cake_lock_take(voting->nodes[4].registers, "job", &options, &lock);
+    assert_null(lock);
+    return err;
+}
+
+static void a_wait_ends_soon_after_its_cancellation(void **state)
+{
+    voting_t voting = {0};
+    cake_lock_t *lock;
+    int losses = 0;
+    voting_open(&voting, 4);
+    assert_int_equal(take(&voting, 1, 0, &losses, &lock), 0);
+    uint64_t started_ms = now_ms(&voting);
+    assert_int_equal(take_and_cancel(&voting, 5000 * CAKE_NS_PER_MS), CAKE_ECANCELED);
+    assert_in_range(now_ms(&voting) - started_ms, 5000, 5101);
+    assert_true(cake_lock_is_held(lock));
+
+    cluster_cut_off(&voting.cluster, 4, true);
+    pass_ms(&voting, 20000);
+    started_ms = now_ms(&voting);
+    assert_int_equal(take_and_cancel(&voting, 5000 * CAKE_NS_PER_MS), CAKE_ECANCELED);
+    assert_in_range(now_ms(&voting) - started_ms, 5000, 5101);
+    voting_close(&voting);
+}
+
+static void a_lock_that_arrives_after_the_cancellation_is_released(void **state)
+{
+    voting_t voting = {0};
+    cake_doc_t *holder;
+    voting_open(&voting, 4);
+    assert_int_equal(take_and_cancel(&voting, 0), CAKE_ECANCELED);
+    assert_int_equal(state_of(&voting, 4).changes, 0);
+    for (uint32_t id = 1; id <= 3; id++)
+        cake__world_slow_link(voting.cluster.world, 4, id, 300 * CAKE_NS_PER_MS);
+    assert_int_equal(take_and_cancel(&voting, 150 * CAKE_NS_PER_MS), CAKE_ECANCELED);
+    assert_int_equal(state_of(&voting, 4).changes, 2);
+    assert_int_equal(cake_lock_holder(voting.nodes[1].registers, "job", 0, 0, &holder), CAKE_ENOTFOUND);
+    voting_close(&voting);
+}
+
+static void a_cancellation_does_not_hide_an_unknown_outcome(void **state)
+{
+    voting_t voting = {0};
+    voting_open(&voting, 4);
+    for (uint32_t id = 1; id <= 3; id++)
+        cake__world_cut(voting.cluster.world, id, 4, true);
+    assert_int_equal(take_and_cancel(&voting, 150 * CAKE_NS_PER_MS), CAKE_EUNCERTAIN);
+    voting_close(&voting);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -208,6 +279,9 @@ int main(void)
         cmocka_unit_test(who_may_have_taken_it_is_not_told_that_nothing_has_changed),
         cmocka_unit_test(a_renewal_that_is_late_does_not_shorten_the_next),
         cmocka_unit_test(a_clock_that_was_ahead_keeps_nobody_from_a_lock),
+        cmocka_unit_test(a_wait_ends_soon_after_its_cancellation),
+        cmocka_unit_test(a_lock_that_arrives_after_the_cancellation_is_released),
+        cmocka_unit_test(a_cancellation_does_not_hide_an_unknown_outcome),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

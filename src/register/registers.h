@@ -102,11 +102,17 @@ typedef struct cake__register_extras {
     /* The name of the keyspace may begin with the byte 2, so that no client can read, list or change the register. The
      * statistics omit such a call. */
     bool is_private;
+    /* Once the change has been sent, the call ignores is_abandoned, so that its caller learns the outcome. */
+    bool awaits_outcome;
     uint64_t delayed_ns; /* The first call of is_abandoned is at this time. Default: after CAKE__DELAYED_MS. */
 } cake__register_extras_t;
 
 /* Works like cake_register_async. */
 int cake__register_start(cake_registers_t *registers, const cake_register_request_t *request,
                          cake__register_extras_t extras, cake_register_fn fn, void *arg);
+/* Works like cake_register_call, but the event loop thread polls is_canceled, which may be NULL. The result true ends
+ * the call with CAKE_ENOTENOUGHNODES, unless its change has been sent. */
+int cake__register_call_cancelable(cake_registers_t *registers, const cake_register_request_t *request,
+                                   bool (*is_canceled)(void *arg), void *arg, cake_register_result_t *result);
 
 #endif

@@ -29,6 +29,7 @@ int cake__missing_node(cake_registers_t *registers);
  * set since its last report. */
 cake_hlc_t cake__plausible_time(const cake_registers_t *registers, cake_hlc_t timestamp, uint64_t tolerance_ms);
 
-void cake__acceptors_wanted(cake_registers_t *registers); /* controller.c: a call has found none */
+/* Reports to controller.c that a call has found no acceptors. is_client is false for a private call. */
+void cake__acceptors_wanted(cake_registers_t *registers, bool is_client);
 
 #endif

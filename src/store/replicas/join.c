@@ -10,7 +10,8 @@
  * count for no majority (cake__level_takes_answer).
  *
  * A node without seeds has joined when it starts, unless it has the option bootstrap_expect. The node may have lost its
- * disk, so it is no quorum alone until it has listened for survivors during the quiet period.
+ * disk, so it is no quorum alone until it has listened for survivors during the quiet period, unless it is
+ * isolated and in memory (node/bootstrap.h).
  *
  * A new cluster begins with the node of the lowest ID, by the rule of node/bootstrap.h. Every member must have a store,
  * and must report that it has nothing and that it misses no seed. The other nodes then join that node. A member that is
@@ -228,7 +229,8 @@ static void listen_for_survivors(cake_store_t *store)
     const uint64_t most_ms = store->options.timeout_ms - store->options.timeout_ms / 4;
     const cake__bootstrap_view_t view = {.quiet_ms = cake__min_u64(CAKE__BOOTSTRAP_QUIET_MS, most_ms)};
     const cake__bootstrap_status_t status = cake__bootstrap_poll(store->node, &view);
-    if (status.left_ms == 0)
+    const bool is_isolated = cake__list_is_empty(&store->peers->all) && cake__bootstrap_is_isolated(store->node);
+    if (status.left_ms == 0 || (store->is_inline && is_isolated))
         end_listening(store);
     else
         cake__timer_arm_ms(store->env, &store->joining->timer, cake__bootstrap_poll_ms(&status));
