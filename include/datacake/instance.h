@@ -46,6 +46,13 @@ typedef struct cake_instance_options {
      * record these databases, so that the server does not open them in another mode. If the keyspace redis-N has keys
      * of another mode on this node, database N is not recorded, and the node logs a warning. */
     uint32_t consistent_dbs;
+    /* If this callback is set, it opens a custom backend for the store on the calling thread, and returns 0 or an
+     * error. The instance closes that backend. The registers then use SQLite in the data directory, and the member
+     * `storage` must be NULL. The directory does not open without the callback, and cake_instance_backup refuses the
+     * node. */
+    int (*open_store)(cake_storage_t **storage, void *arg);
+    /* This pointer is passed to open_store. */
+    void *arg;
 } cake_instance_options_t;
 
 /* This macro initializes a cake_instance_options_t. */

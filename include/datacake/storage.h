@@ -248,6 +248,9 @@ typedef struct cake_storage_suite_options {
     /* Makes a copy by the storage's backup, in the place of the copy before, and opens it. arg is that of the factory.
      * NULL: the case of copies is skipped. */
     int (*open_copy)(void *arg, cake_storage_t *storage, cake_storage_t **copy);
+    /* The suite calls this function instead of fork, with the arg of the factory. An interpreter needs it to keep
+     * working in the child process. Default: fork. */
+    int (*fork_process)(void *arg);
 } cake_storage_suite_options_t;
 
 #define CAKE_STORAGE_SUITE_OPTIONS_INIT CAKE_SIZED(cake_storage_suite_options_t)

@@ -37,6 +37,8 @@ static int take_options(opening_t *opening, const cake_instance_options_t *given
         return cake__outcome_say(
             &opening->outcome, CAKE_EINVAL,
             "the options lack the node's configuration, or a struct was not initialized with its macro");
+    if (options->open_store != NULL && options->storage != NULL)
+        return cake__outcome_say(&opening->outcome, CAKE_EINVAL, "set either storage or open_store, but not both");
     options->storage = options->storage != NULL ? options->storage : "sqlite";
     opening->node.cluster_id = opening->node.cluster_id != NULL ? opening->node.cluster_id : "datacake";
     if (strcmp(options->storage, "sqlite") != 0 && strcmp(options->storage, "lmdb") != 0)
@@ -59,8 +61,9 @@ static int open_directory(opening_t *opening)
     if (cake__manifest_exists(path) && !cake__datadir_is_unfinished(path) && !cake__datadir_has(path, "generation"))
         return cake__outcome_say(&opening->outcome, CAKE_ECONFLICT, "%s is a backup; restore it into a data directory",
                                  path);
-    const int err = cake__datadir_open(directory, &member_names, path, opening->node.node_id, opening->node.cluster_id,
-                                       opening->options.storage);
+    const char *backend = opening->options.open_store != NULL ? CAKE__CUSTOM_BACKEND : opening->options.storage;
+    const int err =
+        cake__datadir_open(directory, &member_names, path, opening->node.node_id, opening->node.cluster_id, backend);
     opening->node.generation = directory->generation;
     if (err == 0)
         return 0;
@@ -154,9 +157,14 @@ static int open_store(opening_t *opening)
 {
     cake_instance_t *parts = &opening->instance->parts;
     cake_storage_t *storage = NULL;
-    int err = open_storage(opening, opening->instance->directory.store_path, &storage);
-    if (err == 0 && (err = cake_store_open(parts->node, storage, opening->options.store, &parts->store)) != 0)
+    const cake_instance_options_t *options = &opening->options;
+    int err = options->open_store != NULL ? options->open_store(&storage, options->arg)
+                                          : open_storage(opening, opening->instance->directory.store_path, &storage);
+    if (err == 0 && (err = cake_store_open(parts->node, storage, options->store, &parts->store)) != 0)
         cake_storage_close(storage);
+    if (err != 0 && options->open_store != NULL)
+        return cake__outcome_say(&opening->outcome, err, "cannot open the store in the custom backend: %s",
+                                 cake_strerror(err));
     return explain(opening, "store", err);
 }
 

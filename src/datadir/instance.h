@@ -8,6 +8,9 @@
 #include "datadir/datadir.h"
 #include "datadir/follower.h"
 
+/* The data directory records this name of a backend if the program opens the backend of the store. */
+#define CAKE__CUSTOM_BACKEND "custom"
+
 typedef struct cake__instance {
     cake_instance_t parts; /* This member is first, so that the program's pointer leads to the struct. */
     bool has_directory;

@@ -232,6 +232,9 @@ static int back_up(work_t *work)
         return cake__report(&work->draft.reporter, CAKE_EINVAL,
                             "this node keeps its data in memory; back up through a node with a data directory");
     work->owner = work->instance->directory.owner;
+    if (strcmp(work->owner.storage, CAKE__CUSTOM_BACKEND) == 0)
+        return cake__report(&work->draft.reporter, CAKE_EINVAL,
+                            "this node has a custom storage backend; back up through a node with sqlite or lmdb");
     snprintf(work->draft.from, sizeof work->draft.from, "%s", work->instance->directory.path);
     const int err = find_target(work, work->job->backup);
     return err != 0 ? err : fill_target(work, fill_backup);

@@ -90,7 +90,7 @@ static bool kill_child(cake__suite_t *suite, uint64_t *acked, cake__random_t *ra
     uint64_t enough = *acked + cake__random_below(random, BATCHES_ACKED), got;
     if (pipe(ends) != 0)
         return false;
-    pid_t child = fork();
+    pid_t child = suite->options.fork_process != NULL ? suite->options.fork_process(suite->arg) : fork();
     if (child == 0) {
         close(ends[0]);
         write_until_killed(suite, *acked + 1, ends[1]);

@@ -35,6 +35,8 @@ from ._service import Service
 from ._settings import Setting
 from ._sharding import DatabaseShard, DatabaseShards, Rejection, ShardCheck, ShardCost
 from ._shards import Shard, ShardedKeyspace, ShardHost, Shards
+from ._storage import Row, StorageBackend
+from ._storage_suite import check_backend
 from ._store import Counter, Keyspace, Map, RedisList, Set, SortedSet
 from ._values import BYTES, TEXT, TLS, Change, Changed, Codec, Delete, Entry, Level, Member, MemberEvent, Put, Reset
 from ._watch import MemberWatch, Watch
@@ -47,6 +49,7 @@ from .errors import (
     ClosedError,
     ConfirmationRequiredError,
     ConflictError,
+    ConformanceError,
     DisconnectedError,
     Error,
     InvalidError,
@@ -83,6 +86,7 @@ __all__ = [
     "Codec",
     "ConfirmationRequiredError",
     "ConflictError",
+    "ConformanceError",
     "Counter",
     "Database",
     "DatabaseShard",
@@ -119,6 +123,7 @@ __all__ = [
     "RemoteError",
     "ReplicaState",
     "Reset",
+    "Row",
     "Service",
     "Set",
     "Setting",
@@ -131,6 +136,7 @@ __all__ = [
     "SortedSet",
     "StateMachine",
     "StateMachineError",
+    "StorageBackend",
     "StorageError",
     "TimedOutError",
     "TooBigError",
@@ -140,6 +146,7 @@ __all__ = [
     "VersionError",
     "Watch",
     "aio",
+    "check_backend",
     "current_call",
     "restore",
 ]

@@ -16,6 +16,7 @@ from ._service import Service
 from ._settings import Setting
 from ._sharding import DatabaseShards, ShardCheck
 from ._shards import Shards
+from ._storage import StorageBackend
 from ._store import Keyspace
 from ._values import BYTES, TLS, Codec, Duration, Level, Member, Path, V
 from ._waiting import block
@@ -56,7 +57,8 @@ class Node:
     :param listen: The numeric ``IP:PORT`` on which the node listens for other nodes. Port 0 selects a free port.
     :param seeds: The ``HOST:PORT`` addresses of other nodes to contact. The seeds do not have to be up yet.
     :param data: The data directory, which is created if necessary. Default: all data is kept in memory.
-    :param storage: The storage backend for ``data``, ``"sqlite"`` or ``"lmdb"``.
+    :param storage: The storage backend for ``data``, ``"sqlite"`` or ``"lmdb"``. A :class:`~datacake.StorageBackend`
+        holds the store instead, and the node closes it. Registers and groups then remain in ``data`` or in memory.
     :param advertise: The address at which other nodes reach this node. Default: the ``listen`` address.
     :param cluster: The name of the cluster. It must be the same on all nodes.
     :param data_center: The name of this node's data center.
@@ -84,9 +86,10 @@ class Node:
     """
 
     def __init__(self, id: int, listen: str = "127.0.0.1:0", *, seeds: Iterable[str] = (), data: Path | None = None,
-                 storage: Literal["sqlite", "lmdb"] = "sqlite", advertise: str | None = None, cluster: str = "datacake",
-                 data_center: str = "default", keys: Iterable[bytes] = (), tls: TLS | None = None,
-                 timeout: Duration = 2, redis: str | None = None, extensions: Iterable[Extension] = (),
+                 storage: Literal["sqlite", "lmdb"] | StorageBackend = "sqlite", advertise: str | None = None,
+                 cluster: str = "datacake", data_center: str = "default", keys: Iterable[bytes] = (),
+                 tls: TLS | None = None, timeout: Duration = 2, redis: str | None = None,
+                 extensions: Iterable[Extension] = (),
                  machines: Iterable[type[StateMachine]] | None = None, snapshot_after_bytes: int | None = None,
                  bootstrap_expect: int | None = None, replace_after: Duration = 300,
                  sharded: Iterable[int] = (), capacity_bytes: int | None = None) -> None:
@@ -489,7 +492,7 @@ class Node:
 
         :param directory: The directory for the backup, which must be empty or not exist. Its parent must exist.
         :param progress: A function that is called with a description of each step.
-        :raises InvalidError: This node has no data directory.
+        :raises InvalidError: This node has no data directory, or has a custom storage backend.
         :raises ConflictError: The directory is not empty, or a group is split.
         :raises NotEnoughNodesError: The registers or a group lack a majority, or no live node runs the consistent Redis
             databases of the cluster.

@@ -1,4 +1,5 @@
 """Blocking registers and locks."""
+import threading
 from collections.abc import Callable
 from typing import Any, Generic, Self, TypeVar, overload
 
@@ -98,15 +99,18 @@ class Lock:
         self._aio = lock
         self.name = lock.name
 
-    def acquire(self, timeout: Duration | None = None) -> bool:
+    def acquire(self, timeout: Duration | None = None, *, cancel: threading.Event | None = None) -> bool:
         """Acquire the lock.
+
+        If Ctrl-C interrupts the call, the wait ends, and the node releases a lock that it acquires too late.
 
         :param timeout: The maximum time to wait. With 0, the method tries once. Default: the ``timeout`` that was
             passed to :meth:`Node.lock`.
-        :returns: ``True`` if the lock was acquired, or ``False`` if another client still holds it.
+        :param cancel: An event that any thread can set to end the wait. The call checks the event twice per second.
+        :returns: ``True`` if the lock was acquired, or ``False`` if another client still holds it or ``cancel`` is set.
         :raises NotEnoughNodesError: A majority of the acceptors is still unavailable after the timeout.
         """
-        return block(self._aio.acquire(timeout))
+        return block(self._aio.acquire(timeout, cancel=cancel))
 
     def release(self) -> None:
         """Release the lock. If this call fails, the lock becomes free when its lease expires.

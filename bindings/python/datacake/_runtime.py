@@ -6,19 +6,23 @@ import logging
 import os
 import queue
 import threading
+import traceback
 from typing import Any
 
 from . import _c, errors
 from ._c import Letter, ffi, lib
+from ._storage_adapter import Adapter, describe
 from ._transport import Transport
 from ._waiting import Deliver, briefly, delivery, start_thread
 
 _LOG_LEVELS = (logging.DEBUG, logging.INFO, logging.WARNING, logging.ERROR)
 _LOG_LINES = 1024  # that wait for handlers; more are dropped
 _LOG_PATIENCE = 5  # seconds that closing waits for them: its caller may be inside one
+_RELEASE_PATIENCE = 5  # Closing waits this many seconds for the release of a lock whose wait was canceled.
 # These blocking reads fail with these errors only if a shard has failed, and the store keeps the message that names it.
 _READS = ("store_get", "store_scan", "map_", "set_", "sorted_", "list_")
 _SHARD_ERRORS = (lib.CAKE_ENOTENOUGHNODES, lib.CAKE_ECONSISTENCY, lib.CAKE_EUNAVAILABLE)
+_OUTSIDE_STORE = ("register", "lock_", "group", "consistent")  # These functions do not use the backend of the store.
 _log = logging.getLogger("datacake")
 _running: set["Runtime"] = set()
 
@@ -39,7 +43,10 @@ class Runtime:
         self.store = self.registers = self.redis = ffi.NULL
         self.routes: dict[int, Deliver] = {}
         self.new_route = itertools.count(1).__next__
+        self.backend: Adapter | None = None
+        self.abandoned_holds: set[threading.Thread] = set()  # These threads may have to release a lock.
         self._id = node_id
+        self._logged_failure = ""
         self._types: dict[bytes, Any] = {}
         self._courier = threading.Thread(target=self._carry, name=f"datacake-{node_id}", daemon=True)
         # Handlers have a thread of their own: who waits for the courier may have the lock of one.
@@ -56,6 +63,8 @@ class Runtime:
 
     def close(self) -> None:
         if self.gate.process == os.getpid():
+            for hold in self.abandoned_holds.copy():
+                hold.join(_RELEASE_PATIENCE)
             lib.node_close(self.gate, self.instance, self.mailbox)
             for thread, patience in (self._courier, None), (self._scribe, _LOG_PATIENCE):
                 if thread.is_alive() and threading.current_thread() not in (thread, self._courier):
@@ -75,13 +84,28 @@ class Runtime:
             message = ffi.new("char[]", lib.CAKE_STORE_MESSAGE_MAX)
             through(self.gate, "store_last_message", self.store, message)
             return _c.check(result, _c.text(message), about)
-        return _c.check(result, about=about)
+        if result < 0:
+            raise self.explain(_c.error(result, about=about), function)
+        return result
+
+    def explain(self, error: errors.Error, function: str = "") -> BaseException:
+        """Add the exception of a Python backend to an error of cake_FUNCTION that the exception may have caused."""
+        return error if self.backend is None or function.startswith(_OUTSIDE_STORE) else self.backend.explain(error)
+
+    def log_backend_failure(self, error: BaseException) -> None:
+        """Log a repeated exception only once. The mailbox keeps the worker lane from waiting for a log handler."""
+        if (description := describe(error)) != self._logged_failure:
+            self._logged_failure = description
+            text = "the storage backend has raised an exception\n" + "".join(traceback.format_exception(error)).rstrip()
+            lib.on_log(self.mailbox, _LOG_LEVELS.index(logging.ERROR), text.encode(errors="backslashreplace"))
 
     def check_may_wait(self) -> None:
         if not self.is_open:
             _c.check(lib.CAKE_ECLOSED)
         if threading.current_thread() is self._courier:
             raise errors.Error("a finalizer that runs on the node's thread cannot wait for that node")
+        if self.backend is not None and self.backend.thread == threading.get_ident():
+            raise errors.Error("a storage backend cannot call its own node")
 
     async def ask(self, function: str, *arguments: Any, callback: Any = lib.on_done) -> Letter:
         """Calls cake_FUNCTION_async, which copies its arguments, and waits for the result."""
@@ -99,7 +123,9 @@ class Runtime:
             answer: Letter = await delivery(order)
         finally:
             self.routes.pop(route, None)
-        return answer.checked()
+        if answer.err < 0:
+            raise self.explain(_c.error(answer.err, _c.decode(answer.note)), function)
+        return answer
 
     def document(self, function: str, *arguments: Any) -> Letter:
         doc = ffi.new("cake_doc_t **")

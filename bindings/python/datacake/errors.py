@@ -91,10 +91,14 @@ class TimedOutError(Error, TimeoutError):
 
 
 class StorageError(Error, OSError):
-    """The disk is full, has failed, or contains damaged data.
+    """The disk is full, has failed, or contains damaged data, or a storage backend has raised an exception.
 
     A write that raises this exception may already have reached other nodes, and may be replicated back from them.
     """
+
+
+class ConformanceError(Error, AssertionError):
+    """A storage backend has failed :func:`datacake.check_backend`. The message lists the failed cases."""
 
 
 class VersionError(Error):

@@ -49,6 +49,11 @@ bool gate_shut(gate_t *gate)
     return true;
 }
 
+bool cancellation_is_requested(void *flag)
+{
+    return __atomic_load_n((bool *)flag, __ATOMIC_SEQ_CST);
+}
+
 /* ---- letters ----------------------------------------------------------------------------------------------------- */
 
 struct mailbox {

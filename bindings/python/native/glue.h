@@ -17,6 +17,9 @@ void gate_count(gate_t *gate, int by);
 bool gate_is_open(gate_t *gate);
 bool gate_shut(gate_t *gate); /* waits for calls under way. True for the one caller that has to free the handle. */
 
+/* This is_canceled callback reads a flag that cancellation_request sets. */
+bool cancellation_is_requested(void *flag);
+
 typedef struct mailbox mailbox_t;
 
 /* A result, a change, a line of the log, or a row of a page. */

@@ -234,6 +234,38 @@ class OnThreeNodes(unittest.TestCase):
             self.assertTrue(second.result() and lock.held)
         lock.release()
 
+    def test_another_thread_cancels_a_wait_for_a_lock(self):
+        cancel, waiter = threading.Event(), nodes[1].lock("contended")
+        with concurrent.futures.ThreadPoolExecutor(1) as pool, nodes[0].lock("contended"):
+            waiting = pool.submit(waiter.acquire, cancel=cancel)
+            self.assertRaises(TimeoutError, waiting.result, 0.1)
+            cancel.set()
+            self.assertFalse(waiting.result(PATIENCE))
+        self.assertEqual((waiter.acquire(cancel=cancel), waiter.holder()), (False, None))
+        self.assertRaises(TypeError, waiter.acquire, cancel=True)
+
+    def test_a_node_that_closes_after_ctrl_c_releases_a_lock_that_came_too_late(self):
+        async def interrupt(order):
+            await datacake._waiting.delivery(order)
+            raise KeyboardInterrupt
+
+        with Node(1, timeout=PATIENCE) as node, mock.patch("datacake.aio._registers.delivery", interrupt):
+            results, through = [], datacake._runtime.through
+
+            def record(gate, function, *arguments):
+                if function == "lock_release":
+                    closing.wait(PATIENCE)
+                results.append((function, through(gate, function, *arguments)))
+                return results[-1][1]
+
+            closing = threading.Event()
+            with mock.patch("datacake.aio._registers.through", record), \
+                    mock.patch("datacake._runtime._RELEASE_PATIENCE", PATIENCE):
+                self.assertRaises(KeyboardInterrupt, node.lock("late").acquire)
+                closing.set()
+                node.close()
+        self.assertEqual(results[-1], ("lock_release", 0))
+
     def test_members(self):
         self.assertEqual([(m.id, m.address) for m in nodes[0].members()], [(n.id, n.address) for n in nodes])
 

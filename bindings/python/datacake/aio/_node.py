@@ -18,6 +18,8 @@ from .._service import Service
 from .._settings import Setting, change_setting, read_settings
 from .._sharding import DatabaseShards, ShardCheck, read_database_shards, read_shard_check
 from .._shards import Shards, read_shards
+from .._storage import StorageBackend
+from .._storage_adapter import Adapter
 from .._values import BYTES, TLS, Codec, Duration, Level, Member, Path, V
 from .._waiting import Deadline, briefly
 from ._client import Client
@@ -42,7 +44,8 @@ class Node:
     :param listen: The numeric ``IP:PORT`` on which the node listens for other nodes. Port 0 selects a free port.
     :param seeds: The ``HOST:PORT`` addresses of other nodes to contact. The seeds do not have to be up yet.
     :param data: The data directory, which is created if necessary. Default: all data is kept in memory.
-    :param storage: The storage backend for ``data``, ``"sqlite"`` or ``"lmdb"``.
+    :param storage: The storage backend for ``data``, ``"sqlite"`` or ``"lmdb"``. A :class:`~datacake.StorageBackend`
+        holds the store instead, and the node closes it. Registers and groups then remain in ``data`` or in memory.
     :param advertise: The address at which other nodes reach this node. Default: the ``listen`` address.
     :param cluster: The name of the cluster. It must be the same on all nodes.
     :param data_center: The name of this node's data center.
@@ -70,15 +73,16 @@ class Node:
     """
 
     def __init__(self, id: int, listen: str = "127.0.0.1:0", *, seeds: Iterable[str] = (), data: Path | None = None,
-                 storage: Literal["sqlite", "lmdb"] = "sqlite", advertise: str | None = None, cluster: str = "datacake",
-                 data_center: str = "default", keys: Iterable[bytes] = (), tls: TLS | None = None,
-                 timeout: Duration = 2, redis: str | None = None, extensions: Iterable[Extension] = (),
+                 storage: Literal["sqlite", "lmdb"] | StorageBackend = "sqlite", advertise: str | None = None,
+                 cluster: str = "datacake", data_center: str = "default", keys: Iterable[bytes] = (),
+                 tls: TLS | None = None, timeout: Duration = 2, redis: str | None = None,
+                 extensions: Iterable[Extension] = (),
                  machines: Iterable[type[StateMachine]] | None = None, snapshot_after_bytes: int | None = None,
                  bootstrap_expect: int | None = None, replace_after: Duration = 300,
                  sharded: Iterable[int] = (), capacity_bytes: int | None = None) -> None:
         node_id(id)
-        if storage not in ("sqlite", "lmdb"):
-            raise errors.InvalidError(f"storage must be 'sqlite' or 'lmdb', not {storage!r}")
+        if not isinstance(storage, StorageBackend) and storage not in ("sqlite", "lmdb"):
+            raise errors.InvalidError(f"storage must be 'sqlite', 'lmdb' or a StorageBackend object, not {storage!r}")
         if isinstance(seeds, str) or isinstance(keys, bytes):
             raise TypeError("seeds and keys must be lists, even if they have only one item")
         if snapshot_after_bytes is not None and _c.int64(snapshot_after_bytes) < 1:
@@ -99,6 +103,8 @@ class Node:
         self._data = ffi.NULL if data is None else path_of(data)
         self._replace_after_ms = _c.milliseconds(replace_after)
         self._runtime = Runtime(id)
+        if isinstance(storage, StorageBackend):
+            self._runtime.backend = Adapter(storage, self._runtime.log_backend_failure)
         self._cluster = Cluster(self._runtime, id, data_center)
         self._extensions, self._initial_extensions = Extensions(self._runtime), list(extensions)
         self._machines = None if machines is None else MachineHost(self._runtime, id, machines)
@@ -570,7 +576,7 @@ class Node:
 
         :param directory: The directory for the backup, which must be empty or not exist. Its parent must exist.
         :param progress: A function that is called with a description of each step.
-        :raises InvalidError: This node has no data directory.
+        :raises InvalidError: This node has no data directory, or has a custom storage backend.
         :raises ConflictError: The directory is not empty, or a group is split.
         :raises NotEnoughNodesError: The registers or a group lack a majority, or no live node runs the consistent Redis
             databases of the cluster.
@@ -623,7 +629,8 @@ class Node:
 
     def _start(self) -> None:
         runtime, address, outcome = self._runtime, ffi.new("char[]", 256), _c.sized("cake_cluster_outcome_t")
-        storage, name = ffi.new("char[]", self._storage.encode()), ffi.new("char[]", os.fsencode(socket.gethostname()))
+        storage = ffi.new("char[]", self._storage.encode()) if isinstance(self._storage, str) else ffi.NULL
+        name = ffi.new("char[]", os.fsencode(socket.gethostname()))
         machines = self._start_machines()
         store = _c.sized("cake_store_options_t", timeout_ms=self._timeout_ms, capacity_bytes=self._capacity_bytes,
                          machine_name=name)
@@ -637,8 +644,13 @@ class Node:
                            registers=registers, groups=groups if has_redis or self._machines is not None else ffi.NULL,
                            consistent_dbs=2**DATABASES - 1 if has_redis else 0)
         parts = ffi.new("cake_instance_t *")
-        err = lib.node_open(runtime.gate, options, runtime.instance, parts, outcome)
-        _c.check(err, _c.text(outcome.message), f"node {self.id} at {self._listen}")
+        if runtime.backend is not None:
+            options.open_store, options.arg = lib.python_storage_open, runtime.backend.storage
+        if err := lib.node_open(runtime.gate, options, runtime.instance, parts, outcome):
+            error = runtime.explain(_c.error(err, _c.text(outcome.message), f"node {self.id} at {self._listen}"))
+            if runtime.backend is not None:  # The start may have failed before the instance took the backend.
+                runtime.backend.run(Adapter.close)
+            raise error
         runtime.node[0], runtime.store, runtime.registers = parts.node, parts.store, parts.registers
         self._groups = parts.groups
         _c.check(lib.node_address(runtime.gate, runtime.node[0], address, len(address)))

@@ -137,16 +137,26 @@ class _Hold(threading.Thread):
     """Takes a lock, keeps it, and releases it. C does that only by blocking calls, which nobody could interrupt; and
     so a lock that comes after its caller has gone is released, too."""
 
-    def __init__(self, lock: "Lock", deadline: Deadline, taken: Deliver) -> None:
+    def __init__(self, lock: "Lock", deadline: Deadline, cancel: threading.Event | None, taken: Deliver) -> None:
         super().__init__(name="datacake-lock", daemon=True)
         self.token = 0
         self.ends: queue.SimpleQueue[Deliver] = queue.SimpleQueue()  # who wants it to end, and to be told
-        self._of, self._deadline, self._taken = lock, deadline, taken
+        self._of, self._deadline, self._cancel, self._taken = lock, deadline, cancel, taken
+        self._is_abandoned = ffi.new("bool *")
         self._runtime = lock._runtime
         self._gate, self._c = self._runtime.inner_gate(), ffi.new("cake_lock_t **")
 
     def is_held(self) -> bool:
         return through(self._gate, "lock_is_held", self._c[0]) == 1
+
+    def abandon(self) -> None:
+        """End the wait, and release the lock if it has been acquired. A closing node waits for that release."""
+        lib.cancellation_request(self._is_abandoned)
+        self.ends.put(lambda err: None)
+        holds = self._runtime.abandoned_holds
+        holds.difference_update([hold for hold in holds.copy() if not hold.is_alive()])
+        if self.is_alive():
+            holds.add(self)
 
     def run(self) -> None:
         if err := self._await_turn():
@@ -166,7 +176,10 @@ class _Hold(threading.Thread):
         return 0
 
     def _is_over(self) -> bool:
-        return not self._deadline.left or not self.ends.empty()
+        return not self._deadline.left or self._is_canceled()
+
+    def _is_canceled(self) -> bool:
+        return not self.ends.empty() or (self._cancel is not None and self._cancel.is_set())
 
     def _keep(self) -> tuple[Deliver, int]:
         """Returns whom to tell how it has ended, and what."""
@@ -180,13 +193,15 @@ class _Hold(threading.Thread):
 
     def _take(self) -> int:
         lock, runtime = self._of, self._runtime
-        options = _c.sized("cake_lock_options_t", lease_ms=lock._lease_ms, holder=_c.borrowed(lock._holder))
-        while True:
+        options = _c.sized("cake_lock_options_t", lease_ms=lock._lease_ms, holder=_c.borrowed(lock._holder),
+                           is_canceled=lib.cancellation_is_requested, arg=self._is_abandoned)
+        while not self._is_canceled():
             options.wait_ms = self._deadline.step_ms(0.5) if self._deadline.left else 0
             err = through(runtime.gate, "lock_take", runtime.registers, lock._name, options, self._c)
             may_pass = err in (lib.CAKE_ECONFLICT, lib.CAKE_ENOTENOUGHNODES, lib.CAKE_EUNCERTAIN)
-            if not may_pass or self._is_over():
+            if not may_pass or not self._deadline.left:
                 return err
+        return int(lib.CAKE_ECANCELED)
 
 
 class Lock:
@@ -209,31 +224,36 @@ class Lock:
         # One hold at a time, even after its lease: else a thread would get the token of the next, and release its lock.
         self._turn = threading.Lock()
 
-    async def acquire(self, timeout: Duration | None = None) -> bool:
+    async def acquire(self, timeout: Duration | None = None, *, cancel: threading.Event | None = None) -> bool:
         """Acquire the lock.
+
+        If the task is canceled, the wait ends, and the node releases a lock that it acquires too late.
 
         :param timeout: The maximum time to wait. With 0, the method tries once. Default: the ``timeout`` that was
             passed to :meth:`Node.lock`.
-        :returns: ``True`` if the lock was acquired, or ``False`` if another client still holds it.
+        :param cancel: An event that any thread can set to end the wait. The call checks the event twice per second.
+        :returns: ``True`` if the lock was acquired, or ``False`` if another client still holds it or ``cancel`` is set.
         :raises NotEnoughNodesError: A majority of the acceptors is still unavailable after the timeout.
         """
+        if not isinstance(cancel, threading.Event | None):
+            raise TypeError(f"cancel must be a threading.Event, not {cancel!r}")
         self._runtime.check_may_wait()
         deadline, holds = Deadline(self._timeout if timeout is None else timeout), []
 
         def order(taken: Deliver) -> None:
-            holds.append(_Hold(self, deadline, taken))
+            holds.append(_Hold(self, deadline, cancel, taken))
             start_thread(holds[0])
 
         try:
             err = await delivery(order)
-            if err == lib.CAKE_ECONFLICT:
+            if err in (lib.CAKE_ECONFLICT, lib.CAKE_ECANCELED):
                 return False
             _c.check(err, about=f"lock {self.name!r}")
             self._hold = holds.pop()
             return True
         finally:
             for abandoned in holds:
-                abandoned.ends.put(lambda err: None)
+                abandoned.abandon()
 
     async def release(self) -> None:
         """Release the lock. If this call fails, the lock becomes free when its lease expires.
