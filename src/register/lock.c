@@ -187,7 +187,8 @@ static int await_change(cake_lock_t *lock, uint64_t timeout_ms, uint64_t *versio
     return err;
 }
 
-/* A wait outlasts the want of a majority, which a change does not. A cancellation does not interrupt an attempt that has been sent, because only its result has the token that releases the lock. */
+/* A wait outlasts the want of a majority, which a change does not. A cancellation does not interrupt an attempt that
+ * has been sent, because only its result has the token that releases the lock. */
 static int take(cake_lock_t *lock)
 {
     cake_env_t *env = lock->registers->env;

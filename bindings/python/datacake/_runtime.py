@@ -79,6 +79,7 @@ class Runtime:
         return ffi.new("gate_t *", {"outer": self.gate, "process": self.gate.process})
 
     def call(self, function: str, *arguments: Any, about: str = "") -> int:
+        self._check_outside_backend()
         result = through(self.gate, function, *arguments)
         if result in _SHARD_ERRORS and function.startswith(_READS):
             message = ffi.new("char[]", lib.CAKE_STORE_MESSAGE_MAX)
@@ -104,6 +105,9 @@ class Runtime:
             _c.check(lib.CAKE_ECLOSED)
         if threading.current_thread() is self._courier:
             raise errors.Error("a finalizer that runs on the node's thread cannot wait for that node")
+        self._check_outside_backend()
+
+    def _check_outside_backend(self) -> None:
         if self.backend is not None and self.backend.thread == threading.get_ident():
             raise errors.Error("a storage backend cannot call its own node")
 

@@ -31,7 +31,7 @@ _FIRST_PAGE_ROWS, _PAGE_ROWS_MAX = 16, 1024
 
 
 def describe(error: BaseException) -> str:
-    return "".join(traceback.format_exception_only(error)).strip()
+    return "".join(traceback.format_exception_only(type(error), error)).strip()
 
 
 def _code_of(error: BaseException) -> int:
@@ -56,7 +56,8 @@ def _meta_row(name: bytes, value: bytes) -> Row:
 def _checked(row: Row, method: str) -> Row:
     if not isinstance(row, Row):
         raise TypeError(f"{method} must return datacake.Row objects, not {type(row).__name__}")
-    if not all(isinstance(part, bytes) for part in (row.id, row.key, b"" if row.value is None else row.value, row.stamp)):
+    parts = row.id, row.key, row.stamp, b"" if row.value is None else row.value
+    if not all(isinstance(part, bytes) for part in parts):
         raise TypeError(f"{method} has returned a row whose id, key, value or stamp is not bytes")
     if len(row.id) != 16 or len(row.stamp) != _STAMP.size or not 0 < len(row.key) <= lib.CAKE_KEY_MAX:
         raise ValueError(f"{method} has returned a row whose id, key or stamp has the wrong length")

@@ -10,6 +10,7 @@ import sys
 import tempfile
 import threading
 import unittest
+from unittest import mock
 
 import datacake
 from datacake import TEXT, Level, Node, Put
@@ -160,6 +161,8 @@ class InNodes(unittest.TestCase):
         backend.before_write, backend.on_read = None, KeyError("no index")
         self.assertRaisesRegex(datacake.StorageError, "no index", words.get, "kept")
         backend.on_read = None
+        with mock.patch.object(backend, "enter", lambda error: len(words)):
+            self.assertRaisesRegex(datacake.StorageError, "cannot call its own node", words.get, "kept")
         words["later"] = "4"
         node.close()
         self.assertEqual(backend.closes, 1)
