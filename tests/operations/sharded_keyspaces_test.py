@@ -36,6 +36,28 @@ def assert_filled(node, keyspace):
         assert node.get(keyspace, f"key-{i}").body == b"value-%d" % i
 
 
+def test_a_keyspace_is_changed_and_deleted(cluster):
+    nodes = [cluster.add(*MEMORY, "--data-center", center) for center in ("east", "east", "west")]
+    cluster.wait_whole()
+    first = nodes[0]
+    refused(first.run("keyspace", "create", "orders", "--replicas", "east=1,west=2"), 4, "west, which has 1 node")
+    for replicas in "east=1,", "east=1,east=1", "east=8", "=1", "east=1,3":
+        refused(first.run("keyspace", "create", "orders", "--replicas", replicas), 2, "east=3,west=3")
+    succeed(first, "keyspace", "create", "orders", "--shards", "4", "--replicas", "east=1")
+    fill(first, "orders")
+    succeed(first, "config", "set", "keyspace-move-mib", "1")
+    succeed(first, "keyspace", "alter", "orders", "--replicas", "east=2,west=1", "--confirm")
+    wait_for_moves(first, {1: 4, 2: 4, 3: 4})
+    assert_filled(nodes[2], "orders")
+    assert "Each shard has 2 replicas in east, and 1 replica in west." in first.run("shards").out.decode()
+    wait_for("an event", lambda: any(event["kind"] == "move" for event in first.ask("GET", "/status").json()["events"]))
+
+    succeed(first, "keyspace", "delete", "orders")
+    assert get_status(nodes[2])["keyspaces"] == []
+    assert nodes[2].get("orders", "key-0").status == 404
+    refused(first.run("keyspace", "delete", "orders"), 1, "no sharded keyspace")
+
+
 def test_a_keyspace_follows_the_nodes(cluster):
     nodes = cluster.of(2, *MEMORY, "--capacity-mib", "1gb")
     first = nodes[0]

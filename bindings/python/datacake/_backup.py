@@ -1,5 +1,4 @@
 """Backs up a cluster, and restores a backup as a new cluster, with the functions of datacake/instance.h."""
-import concurrent.futures
 import dataclasses
 import logging
 import pathlib
@@ -8,7 +7,8 @@ from typing import Any, Literal
 
 from . import _c
 from ._c import ffi, lib
-from ._progress import Progress, Reporter
+from ._job import Job
+from ._progress import Progress
 from ._runtime import Runtime, through
 from ._values import Path
 from ._waiting import block
@@ -30,49 +30,20 @@ class Backup:
     storage: Literal["sqlite", "lmdb"]
 
 
-class _Job:
-    """Runs on a thread of its own, so that the caller can report progress and can be interrupted."""
+async def _run(job: Job, backup: Path, call: Callable[[Any, Any], int]) -> Backup:
+    """Pass a cake_instance_job_t and an outcome to ``call``."""
+    path = path_of(backup)
 
-    def __init__(self, backup: Path, progress: Progress | None, gate: Any = ffi.NULL) -> None:
-        self._reporter, self._backup = Reporter(progress), path_of(backup)
-        self._state = ffi.new("backup_job_t *", {"gate": gate})
-
-    async def run(self, call: Callable[[Any, Any], int]) -> Backup:
-        """Pass a cake_instance_job_t and an outcome to ``call``."""
-        executor = concurrent.futures.ThreadPoolExecutor(1, "datacake-backup")
-        future = executor.submit(self._work, call)
-        future.add_done_callback(self._reporter.finish)
-        executor.shutdown(wait=False)
-        try:
-            await self._reporter.result()
-        except BaseException as interruption:
-            lib.cancellation_request(ffi.addressof(self._state, "is_canceled"))
-            self._reporter.mute()
-            if not isinstance(interruption, GeneratorExit):
-                await self._reporter.result()  # A repetition must not find the directory locked.
-            raise
-        return future.result()
-
-    def begin_step(self, message: str) -> None:
-        self._reporter.report(message)
-
-    def _work(self, call: Callable[[Any, Any], int]) -> Backup:
-        self._state.handle = handle = ffi.new_handle(self)
-        job = _c.sized("cake_instance_job_t", backup=self._backup, on_progress=lib.on_backup_progress,
-                       is_canceled=lib.is_backup_canceled, arg=self._state)
+    def work() -> Backup:
+        c = _c.sized("cake_instance_job_t", backup=path, on_progress=lib.on_backup_progress,
+                     is_canceled=lib.is_backup_canceled, arg=job.state)
         outcome = _c.sized("cake_cluster_outcome_t")
-        err = call(job, outcome)
-        del handle  # The callbacks have needed it until now.
-        is_closed = err == lib.CAKE_ECANCELED and not self._state.is_canceled
-        _c.check(lib.CAKE_ECLOSED if is_closed else err, _c.text(outcome.message))
-        for warning in _c.text(job.warnings).splitlines():
+        job.check(call(c, outcome), _c.text(outcome.message))
+        for warning in _c.text(c.warnings).splitlines():
             _log.warning("the backup is partial: %s", warning)
-        return Backup(job.node_id, _c.text(job.cluster_id), "lmdb" if _c.text(job.storage) == "lmdb" else "sqlite")
+        return Backup(c.node_id, _c.text(c.cluster_id), "lmdb" if _c.text(c.storage) == "lmdb" else "sqlite")
 
-
-@ffi.def_extern()  # type: ignore[misc]
-def on_backup_progress(message: Any, state: Any) -> None:
-    ffi.from_handle(ffi.cast("backup_job_t *", state).handle).begin_step(_c.text(message))
+    return await job.run(work)
 
 
 def path_of(path: Path) -> Any:
@@ -84,9 +55,9 @@ def path_of(path: Path) -> Any:
 
 
 async def _run_on_node(runtime: Runtime, function: str, backup: Path, progress: Progress | None) -> Backup:
-    job = _Job(backup, progress, runtime.gate)
     runtime.check_may_wait()
-    return await job.run(lambda *arguments: through(runtime.gate, function, runtime.instance[0], *arguments))
+    return await _run(Job(progress, runtime.gate), backup,
+                      lambda *arguments: through(runtime.gate, function, runtime.instance[0], *arguments))
 
 
 async def back_up(runtime: Runtime, backup: Path, progress: Progress | None) -> Backup:
@@ -99,7 +70,7 @@ async def load_shards(runtime: Runtime, backup: Path, progress: Progress | None)
 
 async def restore_copy(backup: Path, data: Path, progress: Progress | None) -> Backup:
     target = path_of(data)
-    return await _Job(backup, progress).run(lambda *arguments: lib.cake_instance_restore(target, *arguments))
+    return await _run(Job(progress), backup, lambda *arguments: lib.cake_instance_restore(target, *arguments))
 
 
 def restore(backup: Path, data: Path, *, progress: Progress | None = None) -> Backup:

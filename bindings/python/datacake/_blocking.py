@@ -1,6 +1,6 @@
 """The blocking node and its extensions. Each method runs the method of ``datacake.aio.Node`` that has the same name."""
 import functools
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Any, Literal, Self, overload
 
 from . import aio
@@ -229,14 +229,15 @@ class Node:
         """
         return Client(self._aio.client(service, codec, timeout=timeout))
 
-    def create_keyspace(self, name: str, *, shards: int = 64, replicas: int = 3,
+    def create_keyspace(self, name: str, *, shards: int = 64, replicas: int | Mapping[str, int] = 3,
                         timeout: Duration | None = 300, progress: Progress | None = None) -> None:
         """Create a sharded keyspace, of which each node stores only a part. Other keyspaces need no creation.
 
-        The call succeeds if the keyspace already exists with the same numbers. The numbers cannot change later.
+        The call succeeds if the keyspace already exists with the same numbers. The shards cannot change later.
 
         :param shards: The number of shards, from 1 to 1,024.
-        :param replicas: The number of nodes that store each shard, from 1 to 7.
+        :param replicas: The number of nodes that store each shard, from 1 to 7, or such a number for each data center,
+            as in ``{"east": 3, "west": 3}``.
         :param timeout: The maximum time to wait, or ``None`` for no limit.
         :param progress: A function that is called with a description of each step, and then of the outcome.
         :raises ConflictError: The keyspace has documents, or exists with other numbers.
@@ -244,6 +245,50 @@ class Node:
         :raises VersionError: A node is too old for sharded keyspaces.
         """
         block(self._aio.create_keyspace(name, shards=shards, replicas=replicas, timeout=timeout, progress=progress))
+
+    def alter_keyspace(self, name: str, *, replicas: int | Mapping[str, int], confirm: bool = False,
+                       timeout: Duration | None = 300, progress: Progress | None = None) -> None:
+        """Change the replica counts of a sharded keyspace, which keeps serving.
+
+        The call returns when the cluster has stored the counts. :meth:`shards` shows the moves that follow.
+
+        :param replicas: The number of replicas, as for :meth:`create_keyspace`.
+        :param confirm: ``True`` changes the counts even while shards of the keyspace are moving.
+        :param timeout: The maximum time to wait, or ``None`` for no limit.
+        :param progress: A function that is called with a description of each step, and then of the outcome.
+        :raises NotFoundError: There is no such sharded keyspace.
+        :raises NotEnoughNodesError: The cluster or a data center has fewer nodes than replicas.
+        :raises ConfirmationRequiredError: Shards of the keyspace are moving.
+        """
+        block(self._aio.alter_keyspace(name, replicas=replicas, confirm=confirm, timeout=timeout, progress=progress))
+
+    def delete_keyspace(self, name: str, *, timeout: Duration | None = 300,
+                        progress: Progress | None = None) -> None:
+        """Delete a sharded keyspace with all its data.
+
+        While a node is down, the name stays reserved until that node has returned or is removed.
+
+        :param timeout: The maximum time to wait, or ``None`` for no limit.
+        :param progress: A function that is called with a description of each step, and then of the outcome.
+        :raises NotFoundError: There is no such sharded keyspace.
+        :raises ConflictError: A Redis database uses the keyspace.
+        """
+        block(self._aio.delete_keyspace(name, timeout=timeout, progress=progress))
+
+    def copy_keyspace(self, source: str, target: str, *, shards: int | None = None, replicas: int | None = None,
+                      confirm: bool = False) -> None:
+        """Copy a keyspace into a new or empty sharded keyspace, with its counters, collections and TTLs.
+
+        The target rejects all requests until the copy has finished. After an exception, repeat the call.
+
+        :param shards: The number of shards of a new target. Default: 64.
+        :param replicas: The number of replicas of a new target. Default: 3.
+        :param confirm: ``True`` accepts the copy even if the source has changed meanwhile.
+        :raises NotFoundError: The source is empty.
+        :raises ConflictError: The target has documents.
+        :raises ConfirmationRequiredError: The source has changed during the copy.
+        """
+        block(self._aio.copy_keyspace(source, target, shards=shards, replicas=replicas, confirm=confirm))
 
     def shards(self) -> Shards:
         """Ask all live nodes for the status of the sharded keyspaces. The call takes at most two seconds."""

@@ -15,10 +15,17 @@ _ARGUMENTS = {"recover --keep ID --confirm": "recover(keep=0xID, confirm=True)",
               "--drain": "drain=True"}
 
 
-def _reword(message: str) -> str:
+def reword(message: str) -> str:
     for flag, argument in _ARGUMENTS.items():
         message = message.replace(flag, argument)
     return message
+
+
+def check_confirmed(outcome: Any, err: int, message: str) -> None:
+    if outcome.needs_confirm:
+        error = errors.ConfirmationRequiredError(message)
+        error.code = _c.text(lib.cake_err_name(err))
+        raise error
 
 
 async def operate(runtime: Runtime, timeout: Duration | None, progress: Progress | None, **members: Any) -> str:
@@ -31,7 +38,7 @@ async def operate(runtime: Runtime, timeout: Duration | None, progress: Progress
     def receive(letter: Letter) -> None:
         """The route keeps this function, and so the job, alive until the library has finished with the job."""
         if letter.err == lib.OPERATION_PROGRESS:
-            reporter.report(_reword(_c.decode(letter.note)))
+            reporter.report(reword(_c.decode(letter.note)))
             return
         if letter.err == lib.OPERATION_LINE:
             lines.append(_c.decode(letter.note))
@@ -39,7 +46,7 @@ async def operate(runtime: Runtime, timeout: Duration | None, progress: Progress
         runtime.routes.pop(route, None)
         # The outcome omits the middle of a long message. A letter cuts a long line, and is dropped without memory.
         joined = "\n".join(lines) if len(lines) == job.line_count else ""
-        message = _reword(max(_c.text(job.outcome.message), joined, key=len))
+        message = reword(max(_c.text(job.outcome.message), joined, key=len))
         if not letter.err:
             reporter.report(message)
         reporter.finish((letter.err, message))
@@ -53,9 +60,6 @@ async def operate(runtime: Runtime, timeout: Duration | None, progress: Progress
         err, message = await reporter.result()
     finally:
         lib.cancellation_request(ffi.addressof(job, "is_canceled"))
-    if job.outcome.needs_confirm:
-        error = errors.ConfirmationRequiredError(message)
-        error.code = _c.text(lib.cake_err_name(err))
-        raise error
+    check_confirmed(job.outcome, err, message)
     _c.check(err, message)
     return str(message)

@@ -28,6 +28,8 @@ class Shard:
     :param incoming: The IDs of the nodes that are receiving a copy.
     :param former: The IDs of the nodes that will erase their copies.
     :param documents: The number of documents, or 0 if no replica has responded.
+    :param size_bytes: The estimated size of the keys and values.
+    :param copied_bytes: The part of that size that the incoming replicas have copied on average.
     """
 
     slots: range
@@ -38,6 +40,8 @@ class Shard:
     incoming: tuple[int, ...]
     former: tuple[int, ...]
     documents: int
+    size_bytes: int = 0
+    copied_bytes: int = 0
 
 
 @dataclasses.dataclass(frozen=True)
@@ -47,11 +51,19 @@ class ShardedKeyspace:
     :param replicas: The number of replicas that each shard should have.
     :param documents: The number of documents in all shards.
     :param shards: The shards, by their numbers.
+    :param size_bytes: The estimated size of the keys and values in all shards.
+    :param data_centers: The number of replicas in each data center. It is empty if the keyspace has only one count.
+    :param resizing: ``True`` if the replica counts have changed, and some shard does not have the new counts yet.
+    :param deleted: ``True`` if the keyspace is deleted, and a node has yet to erase its copies. It lists no shards.
     """
 
     replicas: int
     documents: int
     shards: list[Shard]
+    size_bytes: int = 0
+    data_centers: dict[str, int] = dataclasses.field(default_factory=dict)
+    resizing: bool = False
+    deleted: bool = False
 
 
 @dataclasses.dataclass(frozen=True)
@@ -64,6 +76,8 @@ class ShardHost:
     :param full: ``True`` if the node accepts no further shards, because its storage backend is full or failing.
     :param documents: The number of documents in the node's shards.
     :param capacity_bytes: The capacity of the node, or 0 if it is unknown.
+    :param size_bytes: The estimated size of the keys and values in the node's shards.
+    :param lacks_room: ``True`` if a shard lacks a replica, and would be copied to this node if its disk had room.
     """
 
     shards: int
@@ -72,6 +86,8 @@ class ShardHost:
     full: bool
     documents: int
     capacity_bytes: int
+    size_bytes: int = 0
+    lacks_room: bool = False
 
 
 @dataclasses.dataclass(frozen=True)
@@ -92,17 +108,22 @@ def _read_shard(c: Any) -> Shard:
     replicas, missing, incoming, former = (tuple(nodes.ids[0:nodes.count])
                                            for nodes in (c.replicas, c.missing, c.incoming, c.former))
     return Shard(range(c.first_slot, c.last_slot + 1), _STATES[c.state], _PHASES[c.phase], replicas, missing, incoming,
-                 former, c.documents)
+                 former, c.documents, c.bytes, c.copied_bytes)
+
+
+def _read_keyspace(c: Any) -> ShardedKeyspace:
+    data_centers = {_c.text(center.name): center.replicas for center in c.data_centers[0:c.data_center_count]}
+    return ShardedKeyspace(c.replicas, c.documents, [_read_shard(shard) for shard in c.shards[0:c.shard_count]],
+                           c.bytes, data_centers, c.is_resizing, c.is_deleted)
 
 
 def read_shards(runtime: Runtime) -> Shards:
     out = ffi.new("cake_shards_t **")
     runtime.call("cluster_shards", runtime.node[0], out)
     try:
-        keyspaces = {_c.text(c.name): ShardedKeyspace(c.replicas, c.documents,
-                                                      [_read_shard(shard) for shard in c.shards[0:c.shard_count]])
-                     for c in out[0].keyspaces[0:out[0].keyspace_count]}
-        nodes = {c.node_id: ShardHost(c.shards, c.is_leaving, c.has_responded, c.is_full, c.documents, c.capacity_bytes)
+        keyspaces = {_c.text(c.name): _read_keyspace(c) for c in out[0].keyspaces[0:out[0].keyspace_count]}
+        nodes = {c.node_id: ShardHost(c.shards, c.is_leaving, c.has_responded, c.is_full, c.documents, c.capacity_bytes,
+                                      c.bytes, c.lacks_room)
                  for c in out[0].hosts[0:out[0].host_count]}
         return Shards(out[0].has_pending_moves, keyspaces, nodes)
     finally:

@@ -42,6 +42,22 @@ class ShardsTest(unittest.TestCase):
                 self.assertRaisesRegex(datacake.Error, "shard 2 of keyspace orders", read)
             self.assertEqual(orders["b"], b"2")
 
+    def test_a_keyspace_is_copied_changed_and_deleted(self):
+        with Node(1, data_center="east") as first, Node(2, seeds=[first.address], data_center="west") as second:
+            first.wait_ready(2, timeout=PATIENCE)
+            first.keyspace("old")["key"] = b"value"
+            first.copy_keyspace("old", "orders", shards=2, replicas=1)
+            self.assertEqual(second.keyspace("orders")["key"], b"value")
+            self.assertRaisesRegex(datacake.ConflictError, "already has documents", first.copy_keyspace, "old", "orders")
+            with self.assertRaisesRegex(datacake.NotEnoughNodesError, "data center west, which has 1 node"):
+                first.alter_keyspace("orders", replicas={"west": 2})
+            first.alter_keyspace("orders", replicas={"east": 1, "west": 1}, confirm=True)
+            self.assertEqual(first.shards().keyspaces["orders"].data_centers, {"east": 1, "west": 1})
+            second.delete_keyspace("orders")
+            self.assertEqual(first.shards().keyspaces, {})
+            self.assertNotIn("key", first.keyspace("orders"))
+            self.assertRaises(datacake.NotFoundError, first.delete_keyspace, "orders")
+
     def test_a_backup_has_the_shards(self):
         for storage in "sqlite", "lmdb":
             with self.subTest(storage), tempfile.TemporaryDirectory() as name:

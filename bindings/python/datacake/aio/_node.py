@@ -3,13 +3,14 @@ import operator
 import os
 import socket
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Any, Literal, Self, overload
 
 from .. import _c, _server, errors
 from .._backup import Backup, back_up, load_shards, path_of
 from .._c import ffi, lib
 from .._health import SIGNALS, Health, Signal, read_health
+from .._keyspaces import c_name, checked_shards, copy_keyspace, operate_with_counts
 from .._machine import KINDS_MAX, MachineHost, StateMachine
 from .._operations import operate
 from .._progress import Progress
@@ -269,26 +270,68 @@ class Node:
         """
         return Client(self._runtime, self.select, service, codec, timeout)
 
-    async def create_keyspace(self, name: str, *, shards: int = 64, replicas: int = 3,
+    async def create_keyspace(self, name: str, *, shards: int = 64, replicas: int | Mapping[str, int] = 3,
                               timeout: Duration | None = 300, progress: Progress | None = None) -> None:
         """Create a sharded keyspace, of which each node stores only a part. Other keyspaces need no creation.
 
-        The call succeeds if the keyspace already exists with the same numbers. The numbers cannot change later.
+        The call succeeds if the keyspace already exists with the same numbers. The shards cannot change later.
 
         :param shards: The number of shards, from 1 to 1,024.
-        :param replicas: The number of nodes that store each shard, from 1 to 7.
+        :param replicas: The number of nodes that store each shard, from 1 to 7, or such a number for each data center,
+            as in ``{"east": 3, "west": 3}``.
         :param timeout: The maximum time to wait, or ``None`` for no limit.
         :param progress: A function that is called with a description of each step, and then of the outcome.
         :raises ConflictError: The keyspace has documents, or exists with other numbers.
         :raises NotEnoughNodesError: A node is down, or the cluster has fewer nodes than ``replicas``.
         :raises VersionError: A node is too old for sharded keyspaces.
         """
-        if not 1 <= operator.index(shards) <= 1024:
-            raise errors.InvalidError(f"shards must be from 1 to 1024, not {shards}")
-        if not 1 <= operator.index(replicas) <= 7:
-            raise errors.InvalidError(f"replicas must be from 1 to 7, not {replicas}")
-        await operate(self._runtime, timeout, progress, action=lib.CAKE_CLUSTER_CREATE_KEYSPACE,
-                      keyspace=ffi.new("char[]", _c.name(name)), shards=shards, count=replicas)
+        await operate_with_counts(self._runtime, name, replicas, timeout, progress,
+                                  action=lib.CAKE_CLUSTER_CREATE_KEYSPACE, shards=checked_shards(shards))
+
+    async def alter_keyspace(self, name: str, *, replicas: int | Mapping[str, int], confirm: bool = False,
+                             timeout: Duration | None = 300, progress: Progress | None = None) -> None:
+        """Change the replica counts of a sharded keyspace, which keeps serving.
+
+        The call returns when the cluster has stored the counts. :meth:`shards` shows the moves that follow.
+
+        :param replicas: The number of replicas, as for :meth:`create_keyspace`.
+        :param confirm: ``True`` changes the counts even while shards of the keyspace are moving.
+        :param timeout: The maximum time to wait, or ``None`` for no limit.
+        :param progress: A function that is called with a description of each step, and then of the outcome.
+        :raises NotFoundError: There is no such sharded keyspace.
+        :raises NotEnoughNodesError: The cluster or a data center has fewer nodes than replicas.
+        :raises ConfirmationRequiredError: Shards of the keyspace are moving.
+        """
+        await operate_with_counts(self._runtime, name, replicas, timeout, progress,
+                                  action=lib.CAKE_CLUSTER_ALTER_KEYSPACE, confirm=bool(confirm))
+
+    async def delete_keyspace(self, name: str, *, timeout: Duration | None = 300,
+                              progress: Progress | None = None) -> None:
+        """Delete a sharded keyspace with all its data.
+
+        While a node is down, the name stays reserved until that node has returned or is removed.
+
+        :param timeout: The maximum time to wait, or ``None`` for no limit.
+        :param progress: A function that is called with a description of each step, and then of the outcome.
+        :raises NotFoundError: There is no such sharded keyspace.
+        :raises ConflictError: A Redis database uses the keyspace.
+        """
+        await operate(self._runtime, timeout, progress, action=lib.CAKE_CLUSTER_DELETE_KEYSPACE, keyspace=c_name(name))
+
+    async def copy_keyspace(self, source: str, target: str, *, shards: int | None = None, replicas: int | None = None,
+                            confirm: bool = False) -> None:
+        """Copy a keyspace into a new or empty sharded keyspace, with its counters, collections and TTLs.
+
+        The target rejects all requests until the copy has finished. After an exception, repeat the call.
+
+        :param shards: The number of shards of a new target. Default: 64.
+        :param replicas: The number of replicas of a new target. Default: 3.
+        :param confirm: ``True`` accepts the copy even if the source has changed meanwhile.
+        :raises NotFoundError: The source is empty.
+        :raises ConflictError: The target has documents.
+        :raises ConfirmationRequiredError: The source has changed during the copy.
+        """
+        await copy_keyspace(self._runtime, source, target, shards, replicas, confirm)
 
     async def shards(self) -> Shards:
         """Ask all live nodes for the status of the sharded keyspaces. The call takes at most two seconds."""
