@@ -288,9 +288,13 @@ static bool change_keyspace(const cake__shard_planner_t *planner, cake__store_pl
 
 /* Frees the name of a deleted keyspace. A node that is down would accept writes to the old shards after its return, so
  * the name stays reserved until every replica of the store has erased its copies. */
-static bool remove_deleted_keyspace(const cake__placement_t *placement)
+static bool remove_deleted_keyspace(const cake__placement_t *placement, const cake__store_survey_t *survey)
 {
     cake__store_plan_t *plan = placement->plan;
+    for (size_t i = 0; i < survey->count; i++) { /* The hosts omit the reports of the nodes that have not joined. */
+        if (survey->nodes[i].disk == 0 && survey->nodes[i].copy_count > 0)
+            return false;
+    }
     for (size_t i = 0; i < plan->keyspace_count; i++) {
         cake__planned_keyspace_t *keyspace = &plan->keyspaces[i];
         if (cake__layout_is_deleted(&plan->layouts[keyspace->first]) && cake__keyspace_is_erased(placement, keyspace)) {
@@ -364,7 +368,7 @@ static bool change_plan(cake_registers_t *registers, cake__placement_t *placemen
     const bool may_change = cake__replicas_understand(registers->options.store, CAKE__FEATURE_KEYSPACE_CHANGES);
     if (may_change && has_change(registers) && change_keyspace(planner, plan))
         return true;
-    if (may_change && planner->has_all && remove_deleted_keyspace(placement))
+    if (may_change && planner->has_all && remove_deleted_keyspace(placement, survey))
         return true;
     if (has_acceptance(registers) && planner->has_all_live && open_accepted_shards(registers, placement))
         return true;

@@ -44,6 +44,11 @@ static int check_room(cake__operation_t *operation, const cake__planned_keyspace
             "keyspace %s already has documents; create a sharded keyspace with another name, and "
             "fill it with datacake keyspace copy",
             wanted->name);
+    if (store->documents->keyspaces.count + wanted->shard_count >= CAKE__KEYSPACES_MAX)
+        return cake__operation_say(operation, CAKE_ETOOBIG,
+                                   "a node can track %u keyspaces and shards, including those that were deleted since "
+                                   "its start; choose fewer shards, or restart the nodes one by one",
+                                   CAKE__KEYSPACES_MAX);
     if (count == CAKE__PLAN_KEYSPACES_MAX || store->sharding->shard_count + wanted->shard_count > CAKE__PLAN_SHARDS_MAX)
         return cake__operation_say(
             operation, CAKE_ETOOBIG,

@@ -64,6 +64,8 @@ static void on_stored(cake__task_t *task, int err)
         return;
     store_plan(store);
     cake__polls_start(store);
+    if (store->sharding->eraser->may_have_orphans)
+        cake__erase_next(store);
 }
 
 /* The same batch raises the stored format, because an older version would copy the shards to all nodes. */
@@ -106,6 +108,7 @@ static int init_shard(cake_store_t *store, cake__sharded_t *keyspace, unsigned i
     shard->store = store;
     shard->keyspace = keyspace;
     shard->index = index;
+    shard->generation = keyspace->serial << 32; /* A reused name must not repeat a generation. */
     shard->quorum_ns = store->state == CAKE__STORE_RUNNING ? cake__now_ns(store->env) : 0; /* The shard is new. */
     atomic_init(&shard->pins, CAKE__SHARD_CLOSED);
     for (unsigned i = 0; i < CAKE__MEMBERS_MAX; i++)
@@ -155,7 +158,8 @@ static int find_shards(cake_store_t *store, const cake__store_plan_t *plan, cons
         keyspace->next = *added;
         *added = keyspace;
     }
-    int err = 0;
+    cake__held_t *hidden; /* The hidden keyspace always exists, so that a removal can keep the name closed. */
+    int err = cake__keyspace_find(store, cake__slice_str(definition->name), true, &hidden);
     for (unsigned i = 0; err == 0 && i < definition->shard_count; i++) {
         err = is_new ? init_shard(store, keyspace, i) : 0;
         shards[definition->first + i] = &keyspace->shards[i];
@@ -186,6 +190,7 @@ static void change_layout(cake__store_shard_t *shard, const cake__layout_t *layo
         cake__shard_log_change(shard, layout);
     cake__lineage_follow(shard, layout);
     shard->held->shard = shard;
+    shard->held->is_deleted &= shard->keyspace->is_removed;
     shard->held->first_shard = shard->keyspace->shards[0].held;
     shard->held->replica_set = &cake__shard_members;
     shard->layout = *layout;
@@ -210,7 +215,7 @@ static void follow_closure(cake_store_t *store, const cake__closure_t *closure)
     sharding->closure = *closure;
 }
 
-/* The copies that this node still has become orphans (erase.h). Only a node that has missed the deletion has any. */
+/* The copies and the hidden keyspace become orphans (erase.h). A recovery can also lose a keyspace without a deletion. */
 static void remove_keyspace(cake_store_t *store, cake__sharded_t *keyspace)
 {
     cake__log(store->log, CAKE_LOG_INFO, "the sharded keyspace %s no longer exists", keyspace->definition.name);
@@ -218,15 +223,16 @@ static void remove_keyspace(cake_store_t *store, cake__sharded_t *keyspace)
     keyspace->next_removed = store->sharding->removed;
     store->sharding->removed = keyspace;
     store->sharding->eraser->may_have_orphans = true;
+    const bool is_deleted = store->sharding->renumbered >= keyspace->definition.created;
     for (unsigned i = 0; i < keyspace->definition.shard_count; i++) {
         cake__store_shard_t *shard = &keyspace->shards[i];
+        shard->generation++;
+        shard->held->is_deleted = is_deleted;
         change_layout(shard, &(cake__layout_t){.epoch = store->sharding->version, .load = CAKE__LOAD_DELETED});
         shard->held->shard = NULL;
         shard->held->replica_set = store->all_nodes;
     }
-    cake__held_t *hidden = cake__keyspace_get(store, cake__slice_str(keyspace->definition.name));
-    if (hidden != NULL && hidden->is_unlisted && !hidden->is_erasing)
-        cake__keyspace_relist(hidden);
+    cake__keyspace_get(store, cake__slice_str(keyspace->definition.name))->is_deleted = is_deleted;
 }
 
 /* Publishes the list, and unlinks the keyspaces that the plan lacks. Other threads may be walking the list. */
@@ -267,8 +273,7 @@ static void follow(cake_store_t *store, const cake__store_plan_t *plan, cake__sh
     follow_keyspaces(store, plan, keyspaces);
     for (size_t i = 0; i < plan->keyspace_count; i++) {
         cake__held_t *hidden = cake__keyspace_get(store, cake__slice_str(plan->keyspaces[i].name));
-        if (hidden == NULL)
-            continue;
+        hidden->is_deleted = false;
         cake__keyspace_unlist(hidden);
         cake__wants_free(hidden); /* No peer serves it anymore. */
     }

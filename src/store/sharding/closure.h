@@ -11,12 +11,12 @@
 /* A survey has the report about the closed keyspace under this number, which no shard has. */
 #define CAKE__CLOSURE_NUMBER CAKE__PLAN_SHARDS_MAX
 
-/* Writes also wait while an orphan with the name is being erased, because that erasure would remove their rows. */
+/* Writes also wait while the name belongs to an orphan (erase.h). */
 static inline bool cake__name_is_closed(const cake_store_t *store, cake_slice_t name)
 {
     const cake__closure_t *closure = &store->sharding->closure;
-    if (store->sharding->eraser->may_have_orphans && cake__erase_is_pending(store, name))
-        return cake__sharded_find(store, name) == NULL;
+    if (store->sharding->eraser->may_have_orphans && cake__name_is_orphaned(store, name))
+        return true;
     return closure->epoch != 0 && cake__slice_equal(name, cake__slice_str(closure->name));
 }
 

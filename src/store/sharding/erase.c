@@ -76,9 +76,6 @@ static void on_written(cake__task_t *task, int err)
         cake__log(held->store->log, CAKE_LOG_INFO, "%s",
                   cake__shard_say(held->shard, text, "this node has erased its copy"));
         cake__shard_take_role(held->shard);
-    } else if (is_orphan(held) && !cake__is_shard_keyspace(cake__slice_str(held->name))) {
-        cake__keyspace_relist(held);
-        cake__writes_release_held(held->store);
     }
     cake__erase_next(held->store);
 }
@@ -207,21 +204,29 @@ static bool is_leftover(const cake__held_t *held, const cake__sharded_t *keyspac
            cake__keyspace_is_idle(held);
 }
 
-/* Only a plan that has removed a keyspace shows that an unlisted shard was deleted. */
-static cake__held_t *find_orphan(cake_store_t *store)
+/* Frees the names whose hidden keyspaces are empty, and returns an orphan that can be erased now, or NULL. */
+static cake__held_t *review_orphans(cake_store_t *store)
 {
     const cake__store_sharding_t *sharding = store->sharding;
     cake__eraser_t *eraser = sharding->eraser;
     if (!eraser->may_have_orphans || sharding->stored_version < sharding->renumbered)
         return NULL;
     cake__held_t *held, *found = NULL;
+    bool has_freed = false;
     eraser->may_have_orphans = false;
     for (size_t cursor = 0; (held = cake__map_next(&store->documents->keyspaces, &cursor)) != NULL;) {
-        if (!is_orphan(held) || !(held->is_erasing || (sharding->renumbered != 0 && has_rows(held))))
+        if (!is_orphan(held))
             continue;
-        eraser->may_have_orphans = true;
-        found = held != eraser->failed && cake__keyspace_is_idle(held) ? held : found;
+        if (held->is_erasing || (held->is_deleted && has_rows(held))) {
+            eraser->may_have_orphans = true;
+            found = held != eraser->failed && cake__keyspace_is_idle(held) ? held : found;
+        } else if (!cake__is_shard_keyspace(cake__slice_str(held->name))) {
+            cake__keyspace_relist(held);
+            has_freed = true;
+        }
     }
+    if (has_freed)
+        cake__writes_release_held(store);
     return found;
 }
 
@@ -241,6 +246,12 @@ bool cake__erase_is_pending(const cake_store_t *store, cake_slice_t name)
     return held != NULL && !cake__is_shard_keyspace(name) && has_rows(held) && held->is_unlisted;
 }
 
+bool cake__name_is_orphaned(const cake_store_t *store, cake_slice_t name)
+{
+    const cake__held_t *held = cake__map_get(&store->documents->keyspaces, name);
+    return held != NULL && !cake__is_shard_keyspace(name) && is_orphan(held);
+}
+
 static cake__held_t *find_obsolete(cake_store_t *store)
 {
     cake__held_t *failed = store->sharding->eraser->failed;
@@ -254,14 +265,17 @@ static cake__held_t *find_obsolete(cake_store_t *store)
                 return held;
         }
     }
-    cake__held_t *orphan = find_orphan(store);
-    return orphan != NULL ? orphan : failed != NULL && failed->is_erasing ? failed : NULL;
+    return failed != NULL && failed->is_erasing ? failed : NULL;
 }
 
 void cake__erase_next(cake_store_t *store)
 {
-    const bool may_start = store->sharding->eraser->running == NULL && store->state == CAKE__STORE_RUNNING;
-    cake__held_t *held = may_start ? find_obsolete(store) : NULL;
+    if (store->state != CAKE__STORE_RUNNING)
+        return;
+    cake__held_t *orphan = review_orphans(store);
+    if (store->sharding->eraser->running != NULL)
+        return;
+    cake__held_t *held = orphan != NULL ? orphan : find_obsolete(store);
     if (held != NULL)
         start_erasure(held);
 }

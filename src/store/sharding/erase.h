@@ -3,8 +3,9 @@
  * One batch removes the copy's causal context and stores a marker. Further batches erase the rows, and the last one
  * removes the marker. A keyspace with a marker is not loaded after a restart, so a partly erased copy never serves.
  *
- * An *orphan* is a local keyspace of a sharded keyspace that has left the plan. A deletion waits for the erasures of all
- * replicas of the store, so only a node that was removed from the cluster and has returned can have orphans. */
+ * An *orphan* is a shard or the hidden keyspace of a sharded keyspace that has left the plan. An orphan has rows only if
+ * this node has missed the deletion. The hidden keyspace becomes an ordinary one when it is empty and the plan is stored,
+ * because a restart with the previous plan would erase its new documents. Until then, the writes to its name wait. */
 #ifndef CAKE_STORE_ERASE_H
 #define CAKE_STORE_ERASE_H
 
@@ -21,8 +22,9 @@ typedef struct cake__eraser {
 /* Hides the orphans after the stored plan has been taken. */
 void cake__erase_load(cake_store_t *store);
 
-/* Returns whether this node still has to erase the hidden keyspace of a deleted keyspace with this name. */
+/* Returns whether the hidden keyspace with this name has rows, and whether it is an orphan. */
 bool cake__erase_is_pending(const cake_store_t *store, cake_slice_t name);
+bool cake__name_is_orphaned(const cake_store_t *store, cake_slice_t name);
 
 /* Starts to erase a copy that is no longer needed, or resumes after an error. */
 void cake__erase_next(cake_store_t *store);

@@ -265,7 +265,7 @@ static void on_reply(cake_reply_t *reply, void *arg)
         (void)cake__peer_heard(store, &hail);
         const uint64_t version = cake__get_varint(&reader);
         cake__plan_heard(peer, version);
-        err = version < store->sharding->renumbered ? CAKE_ECONFLICT : 0; /* The peer has answered for other shards. */
+        err = cake__has_same_numbers(store->sharding, version) ? 0 : CAKE_ECONFLICT;
     }
     for (size_t i = 0; err == 0 && i < poll->count; i++)
         err = take_entry(poll, &poll->entries[i], &reader);
@@ -368,7 +368,7 @@ static void answer_entry(cake_store_t *store, uint64_t version, cake__reader_t *
     const uint64_t number = cake__get_varint(reader), epoch = cake__get_varint(reader);
     const uint64_t hash = cake__get_u64(reader), table = cake__get_u64(reader);
     const bool wants_whole = cake__get_u8(reader) != 0;
-    const bool is_known = version >= sharding->renumbered && number < sharding->shard_count;
+    const bool is_known = cake__has_same_numbers(sharding, version) && number < sharding->shard_count;
     const cake__store_shard_t *shard = is_known ? sharding->shards[number] : NULL;
     if (shard == NULL || shard->own == 0 || shard->layout.epoch != epoch || sharding->stored_version < epoch ||
         out->len > REPLY_BYTES) {

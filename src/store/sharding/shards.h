@@ -200,6 +200,13 @@ const char *cake__shard_say(const cake__store_shard_t *shard, char out[CAKE__SHA
 /* Returns the shard with this reserved name, or NULL. */
 cake__store_shard_t *cake__shard_named(cake_store_t *store, cake_slice_t name);
 
+/* Returns whether a node with this version of the plan is known to give the shards the same numbers as this node. The
+ * high half of a version counts the recoveries, and a recovery may have lost a deletion. */
+static inline bool cake__has_same_numbers(const cake__store_sharding_t *sharding, uint64_t version)
+{
+    return sharding->renumbered == 0 || (version >= sharding->renumbered && version >> 32 == sharding->version >> 32);
+}
+
 /* Returns a number that identifies this node's disk, or 0 while the node is no part of a cluster. */
 uint32_t cake__own_disk(const cake_store_t *store);
 

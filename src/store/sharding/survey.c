@@ -204,7 +204,7 @@ static void drop_renumbered_reports(surveying_t *surveying)
     cake_store_t *store = surveying->store;
     size_t kept = 0;
     for (size_t i = 0; i < surveying->survey.count; i++) {
-        if (surveying->nodes[i].version >= store->sharding->renumbered)
+        if (cake__has_same_numbers(store->sharding, surveying->nodes[i].version))
             surveying->nodes[kept++] = surveying->nodes[i];
         else
             cake__free(store->alloc, surveying->nodes[i].copies);
@@ -282,7 +282,7 @@ void cake__handle_survey(cake_rpc_call_t *call, void *arg)
         cake__plan_heard(peer, version);
         cake__put_hail(store, &out);
         cake__put_varint(&out, store->sharding->version);
-        if (version >= store->sharding->renumbered)
+        if (cake__has_same_numbers(store->sharding, version))
             put_report(store, peer, &out);
     }
     cake__end_request(call, err == 0 && peer == NULL ? CAKE_ENOMEM : err, &out);

@@ -116,7 +116,7 @@ static bool follow_db(cake__merging_t *merging, cake__resp_db_t *db)
 {
     cake__merging_db_t *state = db->merging;
     cake__sharded_t *keyspace = cake__sharded_find(merging->store, db->keys.name);
-    if (keyspace == NULL || (state->sharded != NULL && state->sharded != keyspace))
+    if (keyspace == NULL || (state->sharded != NULL ? state->sharded != keyspace : cake__sharded_is_deleted(keyspace)))
         return true;
     if (state->sharded == NULL) {
         cake_watch_stop(state->watch);
