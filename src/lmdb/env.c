@@ -19,6 +19,11 @@
 static const char *const table_names[CAKE__TABLES] = {"about", "names", "rows",   "ids",
                                                       "large", "metas", "late-0", "late-1"};
 
+const char *cake__lmdb_table_name(cake__lmdb_table_t table)
+{
+    return table_names[table];
+}
+
 int cake__lmdb_err(int code)
 {
     switch (code) {
@@ -123,6 +128,11 @@ static int put_number(MDB_txn *txn, MDB_dbi table, const char *name, uint32_t nu
     MDB_val key = cake__val(name, strlen(name)), value = cake__val(bytes, 4);
     cake__store_le(bytes, number, 4);
     return mdb_put(txn, table, &key, &value, 0);
+}
+
+int cake__lmdb_env_touch(cake__lmdb_lane_t *lane, MDB_txn *txn)
+{
+    return put_number(txn, lane->tables[CAKE__TABLE_ABOUT], "version", CAKE__LMDB_VERSION);
 }
 
 static int get_number(MDB_txn *txn, MDB_dbi table, const char *name, uint32_t *number)
@@ -258,17 +268,21 @@ static int take_oldest(const char *line, void *oldest)
     return 0;
 }
 
-bool cake__lmdb_env_has_free(cake__lmdb_lane_t *lane, uint64_t bytes)
+uint64_t cake__lmdb_env_oldest_reader(cake__lmdb_lane_t *lane)
 {
     MDB_envinfo info;
+    size_t oldest = mdb_env_info(lane->env, &info) == 0 ? info.me_last_txnid : 0;
+    return mdb_reader_list(lane->env, take_oldest, &oldest) == 0 ? oldest : 0;
+}
+
+bool cake__lmdb_env_has_free(cake__lmdb_lane_t *lane, uint64_t bytes)
+{
     MDB_stat stat_of_main;
     uint64_t count = 0;
-    if (mdb_env_info(lane->env, &info) != 0 || mdb_env_stat(lane->env, &stat_of_main) != 0)
+    if (mdb_env_stat(lane->env, &stat_of_main) != 0)
         return false;
-    size_t oldest = info.me_last_txnid;
     uint64_t need = bytes / stat_of_main.ms_psize;
-    return mdb_reader_list(lane->env, take_oldest, &oldest) == 0 &&
-           count_free(lane->env, 0, oldest, need, &count) == 0 && count >= need;
+    return count_free(lane->env, 0, cake__lmdb_env_oldest_reader(lane), need, &count) == 0 && count >= need;
 }
 
 static int grow_map(cake__lmdb_lane_t *lane)

@@ -206,6 +206,7 @@ static void lmdb_close(cake_storage_t *storage)
     cake__lmdb_t *lmdb = cake__lmdb_of(storage);
     cake_alloc_t alloc = lmdb->alloc;
     for (unsigned i = 0; i < lmdb->lane_count; i++) {
+        cake__shrinker_destroy(&lmdb->lanes[i].shrinker);
         cake__lmdb_env_close(&lmdb->lanes[i]);
         cake__lmdb_readers_destroy(&lmdb->lanes[i]);
         cake__late_free(&lmdb->lanes[i]);
@@ -268,6 +269,7 @@ static cake__lmdb_t *new_storage(const char *dir, const cake__lmdb_settings_t *s
         lmdb->lanes[i].number = i;
         cake__lmdb_readers_init(&lmdb->lanes[i]);
         cake__late_init(&lmdb->lanes[i]);
+        cake__shrinker_init(&lmdb->lanes[i].shrinker);
     }
     return lmdb;
 }
@@ -371,6 +373,8 @@ static int open_lanes(const char *dir, const cake__lmdb_settings_t *settings, un
         lmdb_close(&lmdb->base);
         return err;
     }
+    for (cake__lmdb_lane_t *lane = lmdb->lanes; lane < lmdb->lanes + lanes; lane++)
+        cake__shrinker_start(&lane->shrinker, &cake__lmdb_shrinker_ops, lane, lane->path, &lmdb->log);
     lmdb->lock = *lock;
     *storage = &lmdb->base;
     return 0;

@@ -16,8 +16,9 @@
  *   env.c    opening, growing, closing an environment      rows.c   records within a transaction
  *   late.c   new ids of long keys, which are collected and then moved to table ids, many at once
  *   write.c  batches   read.c  reads   lmdb.c  the storage as a whole: open, check, backup, close
+ *   shrink.c, free_list.c, pages.c   returning unused space to the file system
  *
- * Threads: only the lane's thread writes. Any thread may read, and holds one of the lane's slots during its
+ * Threads: a writer holds the lock of the lane's shrinker. Any thread may read, and holds a slot of the lane during its
  * transaction. To move the map, the writer takes all slots first, so that nobody reads. */
 #ifndef CAKE_LMDB_LMDB_H
 #define CAKE_LMDB_LMDB_H
@@ -30,6 +31,7 @@
 #include "base/lock.h"
 #include "disk/names.h"
 #include "disk/reserve.h"
+#include "disk/shrinker.h"
 #include "storage/storage.h"
 
 #define CAKE__LMDB_VERSION   3u /* 1: without late-0 and late-1; 2: ids held keys of up to 15 bytes only */
@@ -87,6 +89,24 @@ typedef struct cake__late {
     bool drops;
 } cake__late_t;
 
+typedef struct cake__lmdb_key {
+    size_t len;
+    uint64_t words[CAKE_KEY_MAX / 8 + 1];
+} cake__lmdb_key_t;
+
+/* A round of shrink.c continues at this position. */
+typedef struct cake__lmdb_position {
+    unsigned table;       /* The value CAKE__TABLES means that the round has ended. */
+    cake__lmdb_key_t key; /* An empty key is the beginning of the table. */
+    uint64_t limit;       /* The round vacates this page and all later pages. */
+} cake__lmdb_position_t;
+
+typedef struct cake__lmdb_shrink {
+    cake__lmdb_position_t position;
+    unsigned rounds;
+    bool is_sorted; /* The previous step has sorted the free list. */
+} cake__lmdb_shrink_t;
+
 typedef struct cake__lmdb_lane {
     struct cake__lmdb *storage;
     unsigned number;
@@ -99,6 +119,8 @@ typedef struct cake__lmdb_lane {
     bool is_map_largest; /* it could not grow */
     cake__late_t late;
     cake__reserve_t reserve;
+    cake__shrinker_t shrinker;
+    cake__lmdb_shrink_t shrink;
     atomic_uint_fast64_t commits;
     cake__lock_t entry; /* held while readers are stopped; new readers wait for it */
     atomic_bool is_entry_shut;
@@ -172,6 +194,17 @@ int cake__lmdb_env_reopen(cake__lmdb_lane_t *lane); /* when it is broken */
 int cake__lmdb_env_make_sure(cake__lmdb_lane_t *lane);
 /* Whether the file has so much room in pages that are free, and that no reader sees. */
 bool cake__lmdb_env_has_free(cake__lmdb_lane_t *lane, uint64_t bytes);
+/* Returns the oldest transaction that a reader in any process sees, or else the latest transaction. */
+uint64_t cake__lmdb_env_oldest_reader(cake__lmdb_lane_t *lane);
+/* Makes a transaction commit even if it changes no row. Returns a code of LMDB. */
+int cake__lmdb_env_touch(cake__lmdb_lane_t *lane, MDB_txn *txn);
+const char *cake__lmdb_table_name(cake__lmdb_table_t table);
+
+/* ---- shrink.c ---------------------------------------------------------------------------------------------------- */
+
+extern const cake__shrinker_ops_t cake__lmdb_shrinker_ops;
+/* Answers the question of storage/space.h. Any thread may call this function. */
+int cake__lmdb_report_space(cake__lmdb_lane_t *lane, cake_meta_fn fn, void *arg);
 
 /* ---- rows.c: rows within one transaction. All functions return codes of LMDB ------------------------------------- */
 typedef struct cake__table_ref {
@@ -211,8 +244,19 @@ int cake__late_count(const cake__table_ref_t *ref, size_t *count); /* how many a
 int cake__lmdb_write(cake_storage_t *storage, const cake_batch_t *batch);
 int cake__lmdb_load_names(cake__lmdb_lane_t *lane);
 
+/* A change is the body of a transaction. `apply` returns a code of LMDB, or ECANCELED to abort without an error
+ * message. It runs again if the map or the disk was full. */
+typedef struct cake__lmdb_change {
+    int (*apply)(cake__lmdb_lane_t *lane, MDB_txn *txn, void *arg);
+    void *arg;
+} cake__lmdb_change_t;
+
+int cake__lmdb_write_change(cake__lmdb_lane_t *lane, const cake__lmdb_change_t *change, bool may_use_reserve);
+
 void cake__lmdb_readers_stop(cake__lmdb_lane_t *lane);     /* waits until nobody reads, and lets nobody begin */
 bool cake__lmdb_readers_try_stop(cake__lmdb_lane_t *lane); /* false: somebody reads; nothing changes */
+/* Works like cake__lmdb_readers_try_stop, but waits a few milliseconds for short reads. */
+bool cake__lmdb_readers_stop_short(cake__lmdb_lane_t *lane);
 void cake__lmdb_readers_go(cake__lmdb_lane_t *lane);
 uint64_t cake__lmdb_readers_oldest(cake__lmdb_lane_t *lane); /* every reader sees at least so many commits */
 int cake__lmdb_reader_take(cake__lmdb_lane_t *lane, cake__lmdb_reader_t **out);

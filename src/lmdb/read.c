@@ -6,6 +6,7 @@
 #include <time.h>
 
 #include "base/bytes.h"
+#include "storage/space.h"
 
 #define LOOKS   2500u /* at slots in use, before what is read there is taken for long */
 #define LOOK_NS 50000
@@ -94,6 +95,12 @@ bool cake__lmdb_readers_try_stop(cake__lmdb_lane_t *lane)
 {
     unsigned busy;
     return take_slots(lane, 1, &busy);
+}
+
+bool cake__lmdb_readers_stop_short(cake__lmdb_lane_t *lane)
+{
+    unsigned busy;
+    return take_slots(lane, LOOKS / 25, &busy);
 }
 
 void cake__lmdb_readers_go(cake__lmdb_lane_t *lane)
@@ -365,6 +372,8 @@ int cake__lmdb_metas(cake_storage_t *storage, unsigned number, cake_slice_t pref
     if (number >= lmdb->lane_count)
         return CAKE_EINVAL;
     cake__lmdb_lane_t *lane = &lmdb->lanes[number];
+    if (cake__space_is_asked(prefix))
+        return cake__lmdb_report_space(lane, fn, arg);
     int from_fn = 0, err = cake__lmdb_reader_take(lane, &reader);
     if (err != 0)
         return err;

@@ -161,7 +161,13 @@ static int commit(cake__lmdb_lane_t *lane, MDB_txn *txn)
     return code;
 }
 
-static int attempt(cake__lmdb_lane_t *lane, const cake_batch_t *batch)
+static int apply_batch(cake__lmdb_lane_t *lane, MDB_txn *txn, void *batch)
+{
+    const int code = write_rows(lane, txn, batch);
+    return code != 0 ? code : write_metas(lane, txn, batch);
+}
+
+static int attempt(cake__lmdb_lane_t *lane, const cake__lmdb_change_t *change)
 {
     MDB_txn *txn;
     int64_t next_name = lane->next_name;
@@ -172,9 +178,7 @@ static int attempt(cake__lmdb_lane_t *lane, const cake_batch_t *batch)
     if (code != 0)
         return code;
     cake__late_begin(lane);
-    code = write_rows(lane, txn, batch);
-    if (code == 0)
-        code = write_metas(lane, txn, batch);
+    code = change->apply(lane, txn, change->arg);
     if (code == 0)
         code = cake__late_merge(lane, txn);
     if (code == 0)
@@ -234,6 +238,7 @@ static void make_whole(cake__lmdb_lane_t *lane)
         mdb_env_get_fd(lane->env, &fd) != 0 || fstat(fd, &file) != 0)
         return;
     off_t need = (off_t)(info.me_last_pgno + 1) * stat_of_main.ms_psize;
+    cake__shrinker_note_write(&lane->shrinker, (uint64_t)need);
     if (file.st_size >= need)
         return;
     int number = cake__file_reserve(fd, 0, need);
@@ -241,14 +246,16 @@ static void make_whole(cake__lmdb_lane_t *lane)
         (void)cake__file_reserve(fd, 0, need);
 }
 
-static int write_batch(cake__lmdb_lane_t *lane, const cake_batch_t *batch)
+static int commit_change(cake__lmdb_lane_t *lane, const cake__lmdb_change_t *change)
 {
-    int code = attempt(lane, batch);
+    int code = attempt(lane, change);
     for (int i = 0; i < ATTEMPTS_MAX && code == MDB_MAP_FULL; i++) {
         code = cake__lmdb_env_grow(lane);
         if (code == 0)
-            code = attempt(lane, batch);
+            code = attempt(lane, change);
     }
+    if (code == ECANCELED)
+        return CAKE_ECANCELED;
     if (code == 0) {
         make_whole(lane);
         cake__lmdb_env_grow_ahead(lane);
@@ -274,6 +281,27 @@ static bool leaves_room(cake__lmdb_lane_t *lane, const cake_batch_t *batch)
     return cake__lmdb_env_has_free(lane, bytes);
 }
 
+int cake__lmdb_write_change(cake__lmdb_lane_t *lane, const cake__lmdb_change_t *change, bool may_use_reserve)
+{
+    int err = commit_change(lane, change);
+    if (err == CAKE_ENOSPC && may_use_reserve && lane->env != NULL && cake__reserve_give_up(&lane->reserve))
+        err = commit_change(lane, change);
+    return err;
+}
+
+static int write_batch(cake__lmdb_lane_t *lane, const cake_batch_t *batch)
+{
+    cake_batch_t copy = *batch;
+    bool only_removes = cake__batch_only_removes(batch);
+    int err = lane->env == NULL ? cake__lmdb_env_reopen(lane) : 0;
+    if (err != 0)
+        return err;
+    cake__lmdb_readers_reset_idle(lane);
+    if (!only_removes && !leaves_room(lane, batch))
+        return CAKE_ENOSPC;
+    return cake__lmdb_write_change(lane, &(cake__lmdb_change_t){apply_batch, &copy}, only_removes);
+}
+
 int cake__lmdb_write(cake_storage_t *storage, const cake_batch_t *batch)
 {
     cake__lmdb_t *lmdb = cake__lmdb_of(storage);
@@ -283,15 +311,9 @@ int cake__lmdb_write(cake_storage_t *storage, const cake_batch_t *batch)
     if (err != 0 || batch->write_count + batch->meta_count == 0)
         return err;
     cake__lmdb_lane_t *lane = &lmdb->lanes[batch->lane];
-    bool only_removes = cake__batch_only_removes(batch);
-    if (lane->env == NULL && (err = cake__lmdb_env_reopen(lane)) != 0)
-        return err;
-    cake__lmdb_readers_reset_idle(lane);
-    if (!only_removes && !leaves_room(lane, batch))
-        return CAKE_ENOSPC;
+    cake__lock_take(&lane->shrinker.lock);
     err = write_batch(lane, batch);
-    if (err == CAKE_ENOSPC && only_removes && lane->env != NULL && cake__reserve_give_up(&lane->reserve))
-        err = write_batch(lane, batch);
+    cake__lock_give(&lane->shrinker.lock);
     return err;
 }
 

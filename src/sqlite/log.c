@@ -112,6 +112,8 @@ static int write_log(sqlite3_file *file, const void *data, int len, sqlite3_int6
     cake__sqlite_lane_t *lane = lane_of(file);
     cake__sqlite_log_t *log = &lane->log;
     bool follows = log->len > 0 && at == log->at + log->len;
+    if (len == HEAD_BYTES && cake__sqlite_holes_fill(lane, cake__load_be(data, 4)) != SQLITE_OK)
+        return SQLITE_FULL;
     if (log->is_committing && len == HEAD_BYTES) {
         size_t with_page = (size_t)log->len + HEAD_BYTES + (size_t)lane->page_bytes;
         int code = follows && with_page <= sizeof log->bytes ? SQLITE_OK : write_gathered(log);

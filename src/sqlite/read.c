@@ -27,7 +27,8 @@ static const char *const texts[CAKE__READ_STATEMENTS] = {
     [CAKE__READ_SCAN_KEYS] = ("SELECT " ROW_COLUMNS ", CASE WHEN value IS NOT NULL THEN x'' END FROM documents"
                               " WHERE keyspace = ?1 AND key >= ?2 AND key < ?3 ORDER BY key"),
     [CAKE__READ_COUNT] =
-        ("WITH most (n) AS (SELECT coalesce(max(rowid), 0) / 8 FROM documents) SELECT count(*), n FROM most,"
+        ("WITH most (n) AS (SELECT coalesce(max(rowid) - (SELECT min(rowid) FROM documents) + 1, 0) / 8"
+         " FROM documents) SELECT count(*), n FROM most,"
          " (SELECT 1 FROM documents WHERE keyspace = ?1 LIMIT (SELECT n + 1 FROM most))"),
     [CAKE__READ_METADATA] = ("SELECT " ROW_COLUMNS ", value IS NULL FROM documents WHERE keyspace = ?1"),
     [CAKE__READ_METADATA_ALL] =

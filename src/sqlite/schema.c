@@ -274,6 +274,8 @@ static int fill_new(sqlite3 *db, const char *path, unsigned lane, unsigned lanes
              CAKE__SQLITE_APPLICATION_ID, lane, lanes);
     /* No syncs: nobody uses the draft before it is published, and publishing syncs it. */
     int err = cake__sqlite_exec(db, "PRAGMA synchronous = OFF; PRAGMA journal_mode = MEMORY", log);
+    if (err == 0 && way->vfs == NULL) /* SQLite accepts this setting only before the first table. */
+        err = cake__sqlite_exec(db, "PRAGMA auto_vacuum = INCREMENTAL", log);
     if (err == 0)
         err = cake__sqlite_migrate(db, path, way);
     if (err == 0)

@@ -138,6 +138,7 @@ static void sqlite_close(cake_storage_t *storage)
     cake__sqlite_t *sqlite = cake__sqlite_of(storage);
     cake_alloc_t alloc = sqlite->alloc;
     for (unsigned i = 0; i < sqlite->lane_count; i++) {
+        cake__shrinker_destroy(&sqlite->lanes[i].shrinker);
         cake__sqlite_readers_close(&sqlite->lanes[i]);
         cake__sqlite_writer_close(&sqlite->lanes[i]);
     }
@@ -253,7 +254,11 @@ static int start_lane(cake__sqlite_t *sqlite, unsigned number)
     cake__sqlite_lane_t *lane = &sqlite->lanes[number];
     const cake__sqlite_way_t way = cake__sqlite_way(sqlite);
     int err = cake__sqlite_migrate(lane->db, lane->path, &way);
-    return err != 0 ? err : cake__sqlite_writer_open(lane);
+    if (err == 0)
+        err = cake__sqlite_writer_open(lane);
+    if (err == 0 && way.vfs == NULL) /* Another VFS, such as the simulator's, need not allow a further thread. */
+        cake__shrinker_start(&lane->shrinker, &cake__sqlite_shrinker_ops, lane, lane->path, way.log);
+    return err;
 }
 
 static int open_lanes(const char *dir, const cake__sqlite_settings_t *settings, unsigned lanes,
@@ -284,6 +289,7 @@ static int open_lanes(const char *dir, const cake__sqlite_settings_t *settings, 
         sqlite->lanes[i].storage = sqlite;
         sqlite->lanes[i].number = i;
         cake__sqlite_readers_init(&sqlite->lanes[i]);
+        cake__shrinker_init(&sqlite->lanes[i].shrinker);
     }
     int err = 0;
     for (unsigned i = 0; i < lanes && err == 0; i++)

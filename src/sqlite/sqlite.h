@@ -7,9 +7,10 @@
  *   log.c      commits in one write, room for the files     read.c    pooled connections for readers
  *   sqlite.c   opening and closing the storage, check, backup
  *   damage.c   detecting lost commits and missing pages
+ *   shrink.c   returning unused space to the file system    holes.c   the same for files without auto-vacuum
  *
- * Threads: a writer belongs to its lane's thread. A reader connection is taken from the lane's pool by one thread at a
- * time. `names` is shared. */
+ * Threads: a writer belongs to the thread that holds the lock of the lane's shrinker. A reader connection is taken from
+ * the lane's pool by one thread at a time. `names` is shared. */
 #ifndef CAKE_SQLITE_SQLITE_H
 #define CAKE_SQLITE_SQLITE_H
 
@@ -21,6 +22,8 @@
 #include "base/lock.h"
 #include "disk/names.h"
 #include "disk/reserve.h"
+#include "disk/shrinker.h"
+#include "storage/space.h"
 #include "storage/storage.h"
 
 #define CAKE__SQLITE_APPLICATION_ID 0x43414b45 /* "CAKE" */
@@ -100,6 +103,25 @@ typedef struct cake__sqlite_count {
     int fd; /* This is the count file, or -1. */
 } cake__sqlite_count_t;
 
+/* This is the state of shrink.c. */
+typedef struct cake__sqlite_shrink {
+    uint64_t slack_bytes; /* Repacking the rows would free about this much. */
+    bool is_slack_known;  /* No row has been deleted or moved since that estimate. */
+    bool is_sparse;       /* The pass has yet to repack the rows. */
+    bool is_repacking;
+    bool is_released;   /* The pass only lacks its last checkpoint. */
+    int64_t next_rowid; /* Repacking continues at this row. */
+    int64_t last_rowid; /* Repacking ends after this row. */
+} cake__sqlite_shrink_t;
+
+/* This is the state of holes.c. */
+typedef struct cake__sqlite_holes {
+    int fd;          /* This is SQLite's descriptor of the database, or -1 if the file gets no holes. */
+    uint8_t *bitmap; /* A set bit means that the page may be a hole. */
+    size_t bitmap_bytes;
+    uint64_t punched_pages; /* The pass has handled this many pages at the tail of the free list. */
+} cake__sqlite_holes_t;
+
 typedef struct cake__sqlite_lane {
     struct cake__sqlite *storage;
     unsigned number;
@@ -109,12 +131,17 @@ typedef struct cake__sqlite_lane {
     int wal_pages, checkpoint_at;
     int synced_commits; /* since the last attempt to merge the log */
     bool has_committed; /* the last commit was one of this process, and succeeded */
+    bool has_new_names; /* The current transaction has added a keyspace. */
     int64_t page_bytes;
     sqlite3_file *file; /* the database's, as the writer has it open */
     int64_t room_pages; /* that the database's file has room for; 0: not known since the last merge */
     cake__sqlite_log_t log;
     cake__sqlite_count_t count;
     cake__reserve_t reserve;
+    bool has_auto_vacuum;
+    cake__shrinker_t shrinker;
+    cake__sqlite_shrink_t shrink;
+    cake__sqlite_holes_t holes;
     atomic_uint_fast64_t commits; /* counts when one begins and when it ends: odd while one is under way */
     cake__lock_t pool_lock;
     cake__reader_connection_t *pool;
@@ -176,8 +203,22 @@ static inline cake__sqlite_t *cake__sqlite_of(cake_storage_t *storage)
 
 /* Answers the question of storage/space.h. Any thread may call this function. */
 int cake__sqlite_report_space(cake__sqlite_lane_t *lane, cake_meta_fn fn, void *arg);
+int cake__sqlite_measure_file(const cake__sqlite_lane_t *lane, sqlite3 *db, cake__space_t *space);
 /* Returns whether the disk is so full that the log should be merged early, instead of growing further. */
 bool cake__sqlite_log_crowds_disk(const cake__sqlite_lane_t *lane);
+
+/* ---- shrink.c, holes.c ------------------------------------------------------------------------------------------- */
+
+extern const cake__shrinker_ops_t cake__sqlite_shrinker_ops;
+/* Reads a page from the database file, and ignores the log. */
+int cake__sqlite_read_page(cake__sqlite_lane_t *lane, uint64_t number, uint8_t *page);
+
+int cake__sqlite_holes_open(cake__sqlite_lane_t *lane);
+void cake__sqlite_holes_close(cake__sqlite_lane_t *lane);
+/* Turns some more free pages into holes. Returns CAKE_EBUSY if a reader has an old snapshot. */
+int cake__sqlite_holes_punch(cake__sqlite_lane_t *lane, bool *is_last);
+/* Allocates the disk block of a page that may be a hole. Returns SQLITE_OK or SQLITE_FULL. */
+int cake__sqlite_holes_fill(cake__sqlite_lane_t *lane, uint64_t page);
 
 /* ---- schema.c ---------------------------------------------------------------------------------------------------- */
 
@@ -216,6 +257,17 @@ int cake__sqlite_migrate(sqlite3 *db, const char *path, const cake__sqlite_way_t
 int cake__sqlite_writer_open(cake__sqlite_lane_t *lane);
 void cake__sqlite_writer_close(cake__sqlite_lane_t *lane);
 int cake__sqlite_write(cake_storage_t *storage, const cake_batch_t *batch);
+
+/* A change is the body of a transaction. On a full disk, `apply` runs again after a rollback. */
+typedef struct cake__sqlite_change {
+    int (*apply)(cake__sqlite_lane_t *lane, void *arg);
+    void *arg;
+    bool only_removes; /* The change may use the reserve for deletes. */
+} cake__sqlite_change_t;
+
+int cake__sqlite_write_change(cake__sqlite_lane_t *lane, const cake__sqlite_change_t *change);
+/* Returns whether the database file now has the whole log. */
+bool cake__sqlite_checkpoint(cake__sqlite_lane_t *lane, int mode);
 
 /* ---- log.c ------------------------------------------------------------------------------------------------------- */
 int cake__sqlite_log_open(cake__sqlite_lane_t *lane); /* the log's file has to be open already, and to stay open */

@@ -94,7 +94,7 @@ static int put(cake__sqlite_lane_t *lane, int64_t keyspace, const cake_write_t *
     return err != 0 ? err : step(lane, CAKE__WRITE_ROW);
 }
 
-static int write_rows(cake__sqlite_lane_t *lane, const cake_batch_t *batch, bool *has_new_names)
+static int write_rows(cake__sqlite_lane_t *lane, const cake_batch_t *batch)
 {
     cake__name_t *name = NULL; /* of the write before: batches seldom change keyspaces */
     for (size_t i = 0; i < batch->write_count; i++) {
@@ -105,10 +105,11 @@ static int write_rows(cake__sqlite_lane_t *lane, const cake_batch_t *batch, bool
         if (number != lane->number)
             return CAKE_EINVAL;
         int err = 0;
+        lane->shrink.is_slack_known &= write->kind == CAKE_WRITE_PUT;
         if (write->kind == CAKE_WRITE_ERASE) {
             err = name == NULL ? 0 : erase(lane, name->number, &write->id);
         } else {
-            *has_new_names = *has_new_names || name == NULL;
+            lane->has_new_names |= name == NULL;
             if (name == NULL)
                 err = add_keyspace(lane, write->keyspace, &name);
             if (err == 0)
@@ -139,7 +140,7 @@ static int write_metas(cake__sqlite_lane_t *lane, const cake_batch_t *batch)
 
 /* Merges the log. If that fails nothing is lost: the log still has it all. True: all of it was merged, and the log
  * starts over. */
-static bool checkpoint(cake__sqlite_lane_t *lane, int mode)
+bool cake__sqlite_checkpoint(cake__sqlite_lane_t *lane, int mode)
 {
     int pages = 0, merged = 0;
     cake__sqlite_readers_let_go(lane);
@@ -172,8 +173,8 @@ static int usual_mode(const cake__sqlite_lane_t *lane)
 static bool leaves_room(cake__sqlite_lane_t *lane)
 {
     return cake__reserve_hold(&lane->reserve) ||
-           (cake__sqlite_log_bytes(lane) >= 2 * CAKE__RESERVE_BYTES && checkpoint(lane, SQLITE_CHECKPOINT_TRUNCATE) &&
-            cake__reserve_hold(&lane->reserve));
+           (cake__sqlite_log_bytes(lane) >= 2 * CAKE__RESERVE_BYTES &&
+            cake__sqlite_checkpoint(lane, SQLITE_CHECKPOINT_TRUNCATE) && cake__reserve_hold(&lane->reserve));
 }
 
 static int note_wal_pages(void *arg, sqlite3 *db, const char *name, int pages)
@@ -216,20 +217,18 @@ static int cover_failed_commit(cake__sqlite_lane_t *lane)
     return lane->has_committed ? 0 : step(lane, CAKE__WRITE_TOUCH);
 }
 
-static int commit_batch(cake__sqlite_lane_t *lane, const cake_batch_t *batch, bool only_removes)
+static int commit_change(cake__sqlite_lane_t *lane, const cake__sqlite_change_t *change)
 {
-    bool has_new_names = false;
+    lane->has_new_names = false;
     int err = begin(lane);
     if (err == 0)
         err = cover_failed_commit(lane);
     if (err == 0)
-        err = write_rows(lane, batch, &has_new_names);
-    if (err == 0)
-        err = write_metas(lane, batch);
+        err = change->apply(lane, change->arg);
     if (err == 0)
         err = cake__sqlite_count_increment(lane);
     if (err == 0) {
-        cake__sqlite_log_expect(lane, !only_removes);
+        cake__sqlite_log_expect(lane, !change->only_removes);
         atomic_fetch_add(&lane->commits, 1);
         err = step(lane, CAKE__WRITE_COMMIT);
         atomic_fetch_add(&lane->commits, 1);
@@ -240,24 +239,31 @@ static int commit_batch(cake__sqlite_lane_t *lane, const cake_batch_t *batch, bo
         sqlite3_reset(lane->statements[CAKE__WRITE_STAY]);
     if (err != 0 && sqlite3_get_autocommit(lane->db) == 0)
         (void)step(lane, CAKE__WRITE_ROLLBACK);
-    if (has_new_names)
+    if (lane->has_new_names)
         cake__names_settle(&lane->storage->names, lane->number, err == 0);
     return err;
 }
 
 /* The log may be what fills the disk: once it is merged, its space is used again. Batches that only remove have the
  * reserve as well. */
-static int write_batch(cake__sqlite_lane_t *lane, const cake_batch_t *batch)
+int cake__sqlite_write_change(cake__sqlite_lane_t *lane, const cake__sqlite_change_t *change)
 {
-    bool only_removes = cake__batch_only_removes(batch);
-    if (!only_removes && !leaves_room(lane))
+    const int earlier_pages = lane->wal_pages;
+    if (!change->only_removes && !leaves_room(lane))
         return CAKE_ENOSPC;
-    int err = commit_batch(lane, batch, only_removes);
-    if (err == CAKE_ENOSPC && checkpoint(lane, usual_mode(lane)))
-        err = commit_batch(lane, batch, only_removes);
-    if (err == CAKE_ENOSPC && only_removes && cake__reserve_give_up(&lane->reserve))
-        err = commit_batch(lane, batch, only_removes);
-    return err;
+    int err = commit_change(lane, change);
+    if (err == CAKE_ENOSPC && cake__sqlite_checkpoint(lane, usual_mode(lane)))
+        err = commit_change(lane, change);
+    if (err == CAKE_ENOSPC && change->only_removes && cake__reserve_give_up(&lane->reserve))
+        err = commit_change(lane, change);
+    if (err != 0)
+        return err;
+    cake__sqlite_count_save(lane);
+    lane->synced_commits += !lane->storage->is_relaxed;
+    if (lane->wal_pages >= lane->checkpoint_at || lane->synced_commits >= CAKE__SQLITE_CHECKPOINT_COMMITS ||
+        (lane->wal_pages / SPACE_CHECK_PAGES > earlier_pages / SPACE_CHECK_PAGES && cake__sqlite_log_crowds_disk(lane)))
+        (void)cake__sqlite_checkpoint(lane, usual_mode(lane));
+    return 0;
 }
 
 /* Delaying a checkpoint saves work only for pages that are written again, which the pages of a large value are not.
@@ -271,6 +277,23 @@ static bool has_large_value(const cake_batch_t *batch)
     return false;
 }
 
+static int apply_batch(cake__sqlite_lane_t *lane, void *batch)
+{
+    const int err = write_rows(lane, batch);
+    return err != 0 ? err : write_metas(lane, batch);
+}
+
+static int write_batch(cake__sqlite_lane_t *lane, const cake_batch_t *batch)
+{
+    cake_batch_t copy = *batch;
+    const cake__sqlite_change_t change = {apply_batch, &copy, cake__batch_only_removes(batch)};
+    const int err = cake__sqlite_write_change(lane, &change);
+    const bool is_unmerged = lane->synced_commits > 0 && lane->wal_pages < lane->storage->checkpoint_pages;
+    if (err == 0 && is_unmerged && has_large_value(batch))
+        (void)cake__sqlite_checkpoint(lane, usual_mode(lane));
+    return err;
+}
+
 int cake__sqlite_write(cake_storage_t *storage, const cake_batch_t *batch)
 {
     cake__sqlite_t *sqlite = cake__sqlite_of(storage);
@@ -278,17 +301,11 @@ int cake__sqlite_write(cake_storage_t *storage, const cake_batch_t *batch)
     if (err != 0 || batch->write_count + batch->meta_count == 0)
         return err;
     cake__sqlite_lane_t *lane = &sqlite->lanes[batch->lane];
-    const int earlier_pages = lane->wal_pages;
+    cake__lock_take(&lane->shrinker.lock);
     err = write_batch(lane, batch);
-    if (err != 0)
-        return err;
-    cake__sqlite_count_save(lane);
-    lane->synced_commits += !sqlite->is_relaxed;
-    if (lane->wal_pages >= lane->checkpoint_at || lane->synced_commits >= CAKE__SQLITE_CHECKPOINT_COMMITS ||
-        (!sqlite->is_relaxed && lane->wal_pages < sqlite->checkpoint_pages && has_large_value(batch)) ||
-        (lane->wal_pages / SPACE_CHECK_PAGES > earlier_pages / SPACE_CHECK_PAGES && cake__sqlite_log_crowds_disk(lane)))
-        (void)checkpoint(lane, usual_mode(lane));
-    return 0;
+    cake__shrinker_note_write(&lane->shrinker, lane->log.pages * (uint64_t)lane->page_bytes);
+    cake__lock_give(&lane->shrinker.lock);
+    return err;
 }
 
 /* ---- opening and closing ----------------------------------------------------------------------------------------- */
@@ -332,6 +349,10 @@ int cake__sqlite_writer_open(cake__sqlite_lane_t *lane)
         err = cake__sqlite_exec(lane->db, settings, log);
     if (err == 0)
         err = cake__sqlite_number(lane->db, "PRAGMA page_size", &lane->page_bytes);
+    int64_t auto_vacuum = 0;
+    if (err == 0)
+        err = cake__sqlite_number(lane->db, "PRAGMA auto_vacuum", &auto_vacuum);
+    lane->has_auto_vacuum = auto_vacuum != 0;
     if (err == 0)
         err = cake__sqlite_count_open(lane);
     if (err == 0)
@@ -342,7 +363,9 @@ int cake__sqlite_writer_open(cake__sqlite_lane_t *lane)
         err = cake__reserve_open(&lane->reserve, lane->storage->dir, lane->number);
     if (err == 0)
         err = load_names(lane);
-    return err != 0 ? err : cake__sqlite_log_open(lane);
+    if (err == 0)
+        err = cake__sqlite_log_open(lane);
+    return err != 0 ? err : cake__sqlite_holes_open(lane);
 }
 
 void cake__sqlite_writer_close(cake__sqlite_lane_t *lane)
@@ -350,6 +373,7 @@ void cake__sqlite_writer_close(cake__sqlite_lane_t *lane)
     for (size_t i = 0; i < CAKE__WRITE_STATEMENTS; i++)
         sqlite3_finalize(lane->statements[i]);
     cake__sqlite_count_close(lane);
+    cake__sqlite_holes_close(lane);
     sqlite3_close(lane->db);
     lane->db = NULL;
 }
