@@ -1,7 +1,7 @@
 /* datacake/lmdb.h: a storage on LMDB files, one per lane: the fastest reads, straight from the page cache.
  *
  * Caveats of LMDB, and what to do about them
- *   - A file never shrinks; freed pages are used again. cake_storage_ops_t.backup writes a compact copy.
+ *   - Freed pages are used again. A thread shrinks a file of which much is free, but not during a long read.
  *   - During a long read (a scan whose callback waits) freed pages cannot be used again, and the file grows. If it
  *     grows beyond its map, writes of that lane wait until the long read has ended. So a callback must never wait for a
  *     write. The map is enlarged as soon as half of it is used and nobody reads. If map_bytes is more than the file

@@ -5,6 +5,7 @@
  *   - The directory must be on a local disk: the index of the log is mapped, and the files are locked by the kernel.
  *   - Each thread that reads at the same time as others has a cache of up to 16 MiB.
  *   - During a long read (a scan whose callback waits) the write-ahead log cannot start over, and grows.
+ *   - A thread shrinks a file of which much is free, but not during a long read, and not with a custom `vfs`.
  *   - Other programs may read the files at any time. If one keeps a write transaction open, writes fail with CAKE_EBUSY
  *     after five seconds. */
 #ifndef DATACAKE_SQLITE_H

@@ -122,17 +122,17 @@ static int add_overflow_pages(rebuild_t *rebuild, uint64_t first)
     return code;
 }
 
-/* NOLINTNEXTLINE(misc-no-recursion): the depth is at most CAKE__TREE_DEPTH. */
+/* The recursion is at most CAKE__TREE_DEPTH levels deep. */
 static int add_old_list(rebuild_t *rebuild, uint64_t number, unsigned height)
 {
     uint8_t *page = rebuild->path + height * rebuild->file.page_bytes;
     size_t count = 0;
     int code = add_page(rebuild, 1, number);
     if (code == 0)
-        code = cake__page_read(&rebuild->file, number, height == 0, page, &count);
+        code = cake__lmdb_page_read(&rebuild->file, number, height == 0, page, &count);
     for (size_t i = 0; i < count && code == 0; i++) {
         cake__page_node_t node;
-        code = cake__page_node(&rebuild->file, page, i, &node);
+        code = cake__lmdb_page_node(&rebuild->file, page, i, &node);
         if (code == 0 && node.page != 0)
             code = height == 0 ? add_overflow_pages(rebuild, node.page) : add_old_list(rebuild, node.page, height - 1);
     }

@@ -36,7 +36,7 @@ int cake__page_file_open(cake__lmdb_lane_t *lane, cake__page_file_t *file)
     return code == 0 && !is_known ? MDB_VERSION_MISMATCH : code;
 }
 
-int cake__page_read(const cake__page_file_t *file, uint64_t number, bool is_leaf, uint8_t *page, size_t *count)
+int cake__lmdb_page_read(const cake__page_file_t *file, uint64_t number, bool is_leaf, uint8_t *page, size_t *count)
 {
     cake__page_header_t header;
     const int code = cake__page_file_read(file, number, page, file->page_bytes);
@@ -50,7 +50,7 @@ int cake__page_read(const cake__page_file_t *file, uint64_t number, bool is_leaf
     return 0;
 }
 
-int cake__page_node(const cake__page_file_t *file, const uint8_t *page, size_t index, cake__page_node_t *node)
+int cake__lmdb_page_node(const cake__page_file_t *file, const uint8_t *page, size_t index, cake__page_node_t *node)
 {
     cake__page_header_t header;
     cake__node_header_t head;

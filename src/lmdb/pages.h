@@ -75,8 +75,8 @@ typedef struct cake__page_node {
 int cake__page_file_open(cake__lmdb_lane_t *lane, cake__page_file_t *file);
 int cake__page_file_read(const cake__page_file_t *file, uint64_t number, void *to, size_t len);
 /* Reads a page that must be a leaf or a branch, as `is_leaf` says. *count is the number of its nodes. */
-int cake__page_read(const cake__page_file_t *file, uint64_t number, bool is_leaf, uint8_t *page, size_t *count);
-int cake__page_node(const cake__page_file_t *file, const uint8_t *page, size_t index, cake__page_node_t *node);
+int cake__lmdb_page_read(const cake__page_file_t *file, uint64_t number, bool is_leaf, uint8_t *page, size_t *count);
+int cake__lmdb_page_node(const cake__page_file_t *file, const uint8_t *page, size_t index, cake__page_node_t *node);
 
 static inline uint64_t cake__overflow_pages(const cake__page_file_t *file, uint64_t value_bytes)
 {

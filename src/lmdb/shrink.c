@@ -128,7 +128,7 @@ static int visit_leaf(walk_t *walk, const uint8_t *page, size_t count)
 {
     cake__page_node_t node, smallest = {.value = {NULL, SIZE_MAX}};
     for (size_t i = 0; i < count; i++) {
-        int code = cake__page_node(&walk->file, page, i, &node);
+        int code = cake__lmdb_page_node(&walk->file, page, i, &node);
         if (code != 0)
             return code;
         if (node.value.len < smallest.value.len)
@@ -151,7 +151,7 @@ static int find_child(walk_t *walk, const uint8_t *page, size_t count, size_t *c
     for (*child = 0; *child + 1 < count && wanted.mv_size > 0; ++*child) {
         cake__page_node_t node;
         cake__lmdb_key_t copy;
-        const int code = cake__page_node(&walk->file, page, *child + 1, &node);
+        const int code = cake__lmdb_page_node(&walk->file, page, *child + 1, &node);
         if (code != 0)
             return code;
         const MDB_val key = copy_key(&copy, node.key);
@@ -161,7 +161,7 @@ static int find_child(walk_t *walk, const uint8_t *page, size_t count, size_t *c
     return 0;
 }
 
-/* NOLINTNEXTLINE(misc-no-recursion): the depth is at most CAKE__TREE_DEPTH. */
+/* The recursion is at most CAKE__TREE_DEPTH levels deep. */
 static int visit_page(walk_t *walk, uint64_t number, unsigned height)
 {
     uint8_t *page = walk->path + height * walk->file.page_bytes;
@@ -171,13 +171,13 @@ static int visit_page(walk_t *walk, uint64_t number, unsigned height)
     if (height == 0 && walk->pending_end == 0 && !walk->has_overflow)
         return 0;
     walk->reads++;
-    int code = cake__page_read(&walk->file, number, height == 0, page, &count);
+    int code = cake__lmdb_page_read(&walk->file, number, height == 0, page, &count);
     if (code != 0 || height == 0)
         return code != 0 ? code : visit_leaf(walk, page, count);
     code = find_child(walk, page, count, &first);
     for (size_t i = first; i < count && code == 0 && !walk->is_paused; i++) {
         cake__page_node_t node;
-        code = cake__page_node(&walk->file, page, i, &node);
+        code = cake__lmdb_page_node(&walk->file, page, i, &node);
         if (code == 0 && (i == first || !pause_at(walk, node.key)))
             code = visit_page(walk, node.page, height - 1);
     }

@@ -12,12 +12,14 @@ from support.cluster import wait_for_all
 from support.keyspaces import create_sharded, is_settled
 
 VALUE_BYTES = int(os.environ.get("DISK_SPACE_VALUE_BYTES", "10000"))
-DOCUMENTS = (int(os.environ.get("DISK_SPACE_MIB", "32")) << 20) // VALUE_BYTES
+DOCUMENTS = (int(os.environ.get("DISK_SPACE_MIB", "48")) << 20) // VALUE_BYTES
 BATCH = min(2000, 1 + 500_000 // VALUE_BYTES)
 
 
 def file_bytes(node):
-    return sum(path.stat().st_size for path in (node.dir / "data" / "store").glob("lane-*"))
+    """Returns the length of the database. SQLite's log does not count, because its size does not follow the data."""
+    files = (node.dir / "data" / "store").iterdir()
+    return sum(path.stat().st_size for path in files if path.suffix in (".sqlite", ".mdb"))
 
 
 def grow_to_six(cluster, backend):
@@ -27,7 +29,8 @@ def grow_to_six(cluster, backend):
     for first in range(0, DOCUMENTS, BATCH):
         lines = "".join(json.dumps({"key": f"key-{i}", "value": "x" * VALUE_BYTES}) + "\n"
                         for i in range(first, first + BATCH))
-        wait_for("a bulk write", lambda body=lines: old[0].ask("POST", "/kv/orders?consistency=all", body).status == 200)
+        wait_for("a bulk write",
+                 lambda body=lines: old[0].ask("POST", "/kv/orders?consistency=all", body).status == 200)
     before = [file_bytes(node) for node in old]
     for _ in range(3):
         cluster.add("--storage", backend)
