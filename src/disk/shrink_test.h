@@ -11,6 +11,7 @@
 #define SHRINK_BATCH  256u
 #define SHRINK_BYTES  (14u << 20)
 #define SHRINK_LARGE  10000u
+#define SHRINK_HUGE   300000u
 #define SHRINK_SMALL  400u
 #define SHRINK_TURNS  5000u
 
@@ -33,7 +34,7 @@ typedef struct shrink_fixture {
 } shrink_fixture_t;
 
 static const char *const shrink_shards[SHRINK_SHARDS] = {"a", "b", "c", "d"};
-static uint8_t shrink_values[SHRINK_LARGE + 256];
+static uint8_t shrink_values[SHRINK_HUGE + 256];
 
 static inline void shrink_open(shrink_fixture_t *fixture)
 {
@@ -51,6 +52,12 @@ static inline uint64_t shrink_file_bytes(const shrink_fixture_t *fixture)
     return (uint64_t)(fixture->kind->make_old != NULL ? file.st_blocks * S_BLKSIZE : file.st_size);
 }
 
+/* A few of the last rows are huge, and fit into none of the gaps that the other rows leave. */
+static inline size_t shrink_value_bytes(const shrink_fixture_t *fixture, uint64_t row)
+{
+    return row + 24 >= fixture->rows && row + 20 < fixture->rows ? SHRINK_HUGE : fixture->value_bytes;
+}
+
 /* Writes or erases one batch of rows from `first` on. A hash of the row's number selects its shard. */
 static inline void shrink_write(shrink_fixture_t *fixture, unsigned first, bool erases)
 {
@@ -62,7 +69,7 @@ static inline void shrink_write(shrink_fixture_t *fixture, unsigned first, bool 
         const char *name = shrink_shards[shard];
         (void)snprintf(keys[count], sizeof keys[count], row % 8 == 0 ? "%020u" : "%u", row);
         const cake_slice_t key = cake__slice_str(keys[count]);
-        const cake_slice_t value = cake__slice(shrink_values + row % 256, fixture->value_bytes);
+        const cake_slice_t value = cake__slice(shrink_values + row % 256, shrink_value_bytes(fixture, row));
         const bool is_erased = shard % 2 == 1;
         if (erases && is_erased)
             writes[count++] = cake__suite_erase(name, key);
@@ -112,7 +119,7 @@ static inline void shrink_erase_half(shrink_fixture_t *fixture)
 static inline int shrink_check_row(void *arg, const cake_row_t *row)
 {
     shrink_fixture_t *fixture = arg;
-    assert_int_equal(row->value.len, fixture->value_bytes);
+    assert_int_equal(row->value.len, shrink_value_bytes(fixture, row->hlc - 1));
     assert_true(memcmp(row->value.data, shrink_values + (row->hlc - 1) % 256, row->value.len) == 0);
     fixture->seen++;
     return 0;

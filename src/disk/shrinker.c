@@ -16,7 +16,7 @@
 #define RETRY_MS        30000u
 #define DELAY_MS_MIN    3000u
 #define DELAY_MS_MAX    600000u
-#define BYTES_PER_MS    (UINT64_C(128) << 10) /* The delay grows by a second for every 128 MiB of the file. */
+#define BYTES_PER_MS    (UINT64_C(128) << 10) /* The delay grows by a second forevery 128 MiB of the file. */
 #define PENALTY_MS_MIN  60000u
 #define PENALTY_MS_MAX  3600000u
 
@@ -194,7 +194,7 @@ void cake__shrinker_start(cake__shrinker_t *shrinker, const cake__shrinker_ops_t
     cake__lock_give(&shrinker->lock);
 }
 
-/* A forked child has no thread, and its copy of the lock may be held for ever. */
+/* A forked child has no thread, and its copy of the lock may be held forever. */
 static bool is_forked(const cake__shrinker_t *shrinker)
 {
     return shrinker->process != 0 && shrinker->process != getpid();

@@ -98,12 +98,14 @@ typedef struct cake__lmdb_key {
 typedef struct cake__lmdb_position {
     unsigned table;       /* The value CAKE__TABLES means that the round has ended. */
     cake__lmdb_key_t key; /* An empty key is the beginning of the table. */
+    bool is_key_done;     /* The round continues after the key, and not at the key. */
     uint64_t limit;       /* The round vacates this page and all later pages. */
 } cake__lmdb_position_t;
 
 typedef struct cake__lmdb_shrink {
     cake__lmdb_position_t position;
     unsigned rounds;
+    uint64_t moves_max; /* The next step ends when it has moved this many pages. */
     bool is_sorted; /* The previous step has sorted the free list. */
 } cake__lmdb_shrink_t;
 

@@ -5,7 +5,8 @@
  *
  * A round walks through all tables, and writes one row again on each page beyond the limit. LMDB then copies that page
  * and its ancestors to the lowest free pages, because free_list.c has sorted the free list. At the end of the round,
- * free_list.c truncates the file. A concurrent batch can put a page beyond the limit, so a pass has several rounds.
+ * free_list.c truncates the file. A pass has several rounds, because a concurrent batch can put a page beyond the
+ * limit, and because a large value may find a gap only when the other pages have left.
  *
  * The large tables begin their keys with the keyspace, so erasing a shard frees whole pages. */
 #include <errno.h>
@@ -79,6 +80,7 @@ typedef struct walk {
     uint8_t *path;        /* The buffer has one page for each level of the tree. */
     uint64_t pending_end; /* If this is not 0, the current path has a page beyond the limit, which ends here. */
     uint64_t moves;
+    uint64_t moves_max;
     uint64_t reads;
     bool has_overflow; /* The table has overflow pages, which only its leaves reveal. */
     bool is_paused;
@@ -92,20 +94,26 @@ static MDB_val copy_key(cake__lmdb_key_t *copy, cake_slice_t key)
     return cake__val(copy->words, key.len);
 }
 
-static bool pause_at(walk_t *walk, cake_slice_t key)
+static int compare_with_position(const walk_t *walk, cake_slice_t key)
 {
-    walk->is_paused = walk->moves >= STEP_MOVES || walk->reads >= STEP_READS;
-    if (walk->is_paused)
-        (void)copy_key(&walk->position.key, key);
-    return walk->is_paused;
+    cake__lmdb_key_t copy;
+    const MDB_val first = copy_key(&copy, key), second = cake__val(walk->position.key.words, walk->position.key.len);
+    return mdb_cmp(walk->txn, walk->table, &first, &second);
+}
+
+static void pause_at(walk_t *walk, cake_slice_t key, bool is_key_done)
+{
+    (void)copy_key(&walk->position.key, key);
+    walk->position.is_key_done = is_key_done;
+    walk->is_paused = true;
 }
 
 /* Writes a row again, in order to vacate the pages before `old_end`. A large value needs consecutive free pages. If it
- * finds none that are lower, the file cannot end before `old_end`, and the function cancels the transaction. */
+ * finds none that are lower, the function cancels the transaction. */
 static int move_row(walk_t *walk, const cake__page_node_t *node, uint64_t old_end)
 {
     cake__lmdb_key_t copy;
-    cake__page_header_t header;
+    cake__page_header_t header = {0};
     MDB_val key = copy_key(&copy, node->key), from = cake__val(node->value.data, node->value.len);
     MDB_val to = cake__val(NULL, node->value.len);
     const uint64_t pages = cake__overflow_pages(&walk->file, node->value.len);
@@ -115,13 +123,17 @@ static int move_row(walk_t *walk, const cake__page_node_t *node, uint64_t old_en
     if (code != 0)
         return code;
     memcpy(to.mv_data, from.mv_data, from.mv_size);
+    if (pages > 1) /* The value follows the header of its first overflow page. */
+        memcpy(&header, (const uint8_t *)to.mv_data - sizeof header, sizeof header);
+    if (header.number + pages > old_end) {
+        pause_at(walk, node->key, true);
+        return ECANCELED;
+    }
     walk->moves += pages;
     walk->pending_end = 0;
-    if (pages == 1)
-        return 0;
-    memcpy(&header, (const uint8_t *)to.mv_data - sizeof header, sizeof header);
-    walk->position.limit = cake__max_u64(walk->position.limit, cake__min_u64(header.number + pages, old_end));
-    return header.number + pages > old_end ? ECANCELED : 0;
+    if (walk->moves >= walk->moves_max)
+        pause_at(walk, node->key, true);
+    return 0;
 }
 
 static int visit_leaf(walk_t *walk, const uint8_t *page, size_t count)
@@ -131,13 +143,15 @@ static int visit_leaf(walk_t *walk, const uint8_t *page, size_t count)
         int code = cake__lmdb_page_node(&walk->file, page, i, &node);
         if (code != 0)
             return code;
+        if (walk->position.is_key_done && compare_with_position(walk, node.key) <= 0)
+            continue;
         if (node.value.len < smallest.value.len)
             smallest = node;
         const uint64_t end = node.page + cake__overflow_pages(&walk->file, node.value.len);
         if (node.page == 0 || end <= walk->position.limit)
             continue;
         code = move_row(walk, &node, end);
-        if (code != 0 || pause_at(walk, node.key))
+        if (code != 0 || walk->is_paused)
             return code;
     }
     const bool must_move = walk->pending_end > walk->position.limit && smallest.key.data != NULL;
@@ -147,16 +161,11 @@ static int visit_leaf(walk_t *walk, const uint8_t *page, size_t count)
 /* Finds the child of a branch that has the key of the position. The key of the first child is empty. */
 static int find_child(walk_t *walk, const uint8_t *page, size_t count, size_t *child)
 {
-    const MDB_val wanted = cake__val(walk->position.key.words, walk->position.key.len);
-    for (*child = 0; *child + 1 < count && wanted.mv_size > 0; ++*child) {
+    for (*child = 0; *child + 1 < count && walk->position.key.len > 0; ++*child) {
         cake__page_node_t node;
-        cake__lmdb_key_t copy;
         const int code = cake__lmdb_page_node(&walk->file, page, *child + 1, &node);
-        if (code != 0)
+        if (code != 0 || compare_with_position(walk, node.key) > 0)
             return code;
-        const MDB_val key = copy_key(&copy, node.key);
-        if (mdb_cmp(walk->txn, walk->table, &key, &wanted) > 0)
-            break;
     }
     return 0;
 }
@@ -178,7 +187,9 @@ static int visit_page(walk_t *walk, uint64_t number, unsigned height)
     for (size_t i = first; i < count && code == 0 && !walk->is_paused; i++) {
         cake__page_node_t node;
         code = cake__lmdb_page_node(&walk->file, page, i, &node);
-        if (code == 0 && (i == first || !pause_at(walk, node.key)))
+        if (code == 0 && i > first && walk->reads >= STEP_READS)
+            pause_at(walk, node.key, false);
+        else if (code == 0)
             code = visit_page(walk, node.page, height - 1);
     }
     return code;
@@ -208,17 +219,15 @@ static int visit_table(cake__lmdb_lane_t *lane, walk_t *walk)
 static int move_pages(cake__lmdb_lane_t *lane, MDB_txn *txn, void *arg)
 {
     walk_t *walk = arg;
-    *walk = (walk_t){.position = lane->shrink.position, .txn = txn};
+    *walk = (walk_t){.position = lane->shrink.position, .txn = txn, .moves_max = lane->shrink.moves_max};
     int code = cake__page_file_open(lane, &walk->file);
     if (code != 0)
         return code;
     walk->path = cake__malloc(&lane->storage->alloc, CAKE__TREE_DEPTH * walk->file.page_bytes);
     code = walk->path == NULL ? ENOMEM : visit_table(lane, walk);
     cake__free(&lane->storage->alloc, walk->path);
-    if (!walk->is_paused) {
-        walk->position.table++;
-        walk->position.key.len = 0;
-    }
+    if (!walk->is_paused)
+        walk->position = (cake__lmdb_position_t){.table = walk->position.table + 1, .limit = walk->position.limit};
     return code;
 }
 
@@ -254,7 +263,7 @@ static int take_step(void *arg, bool is_first, bool *is_done)
     cake__lmdb_shrink_t *shrink = &lane->shrink;
     walk_t walk = {.moves = 0};
     if (is_first)
-        *shrink = (cake__lmdb_shrink_t){.position.table = CAKE__TABLES};
+        *shrink = (cake__lmdb_shrink_t){.position.table = CAKE__TABLES, .moves_max = STEP_MOVES};
     if (lane->env == NULL)
         return CAKE_EIO;
     cake__lmdb_readers_reset_idle(lane);
@@ -266,10 +275,11 @@ static int take_step(void *arg, bool is_first, bool *is_done)
     }
     shrink->is_sorted = false;
     const int err = cake__lmdb_write_change(lane, &(cake__lmdb_change_t){move_pages, &walk}, true);
-    if (err == 0)
+    /* A canceled step is repeated up to the value that has found no gap. The step after that one skips the value. */
+    const bool must_repeat = err == CAKE_ECANCELED && walk.moves > 0;
+    shrink->moves_max = must_repeat ? walk.moves : STEP_MOVES;
+    if ((err == 0 || err == CAKE_ECANCELED) && !must_repeat)
         shrink->position = walk.position;
-    if (err == CAKE_ECANCELED)
-        shrink->position.limit = walk.position.limit;
     return err == CAKE_ECANCELED ? 0 : err;
 }
 
