@@ -106,7 +106,7 @@ typedef struct cake__lmdb_shrink {
     cake__lmdb_position_t position;
     unsigned rounds;
     uint64_t moves_max; /* The next step ends when it has moved this many pages. */
-    bool is_sorted; /* The previous step has sorted the free list. */
+    bool is_sorted;     /* The previous step has sorted the free list. */
 } cake__lmdb_shrink_t;
 
 typedef struct cake__lmdb_lane {
