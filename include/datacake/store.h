@@ -559,6 +559,102 @@ typedef struct cake_position {
 CAKE_API int cake_watch_position(cake_watch_t *watch, cake_position_t *position); /* CAKE_EINVAL: of cake_store_watch */
 CAKE_API void cake_position_free(cake_position_t *position);                      /* a zeroed one is allowed */
 
+/* ---- Single shards --------------------------------------------------------------------------------------------------
+ * These functions serve programs that keep state for each shard, such as the index of examples/search.c. They treat an
+ * unsharded keyspace as one shard, which has the number 0 and is on every node. */
+
+typedef enum cake_shard_event_kind {
+    /* A document of the shard has changed. */
+    CAKE_WATCH_CHANGE,
+    /* The watch may have missed deletes. Discard your state of this shard. All its documents follow. */
+    CAKE_WATCH_RESET,
+    /* A local watch has found a shard for which it has no position. The documents of that shard follow. */
+    CAKE_WATCH_GAINED,
+    /* The watch has reported the documents of the shard, so your state may serve queries. The event occurs once after
+     * the start of the watch, and once after each gain or reset. A local watch also waits until its node has caught up
+     * with the other replicas. */
+    CAKE_WATCH_CAUGHT_UP,
+    /* The shard has a better position, which can spare a resumed watch a reset. */
+    CAKE_WATCH_PROGRESS,
+    /* The shard has left the node of a local watch, or does not exist anymore. Discard its state and its position. */
+    CAKE_WATCH_LOST
+} cake_shard_event_kind_t;
+
+typedef struct cake_shard_event {
+    cake_shard_event_kind_t kind;
+    uint32_t shard;
+    /* This is the position of the shard after the event, and is empty only for CAKE_WATCH_LOST. Store it together with
+     * your state of the shard. It is valid on every node. */
+    cake_slice_t position;
+    /* This member is NULL unless the kind is CAKE_WATCH_CHANGE. */
+    const cake_change_t *change;
+} cake_shard_event_t;
+
+/* A function of this type runs on the event loop thread, and must not block. *event is valid until it returns. */
+typedef void (*cake_shard_event_fn)(void *arg, const cake_shard_event_t *event);
+
+/* This struct describes a watch of single shards. Initialize it with CAKE_SHARD_WATCH_OPTIONS_INIT. */
+typedef struct cake_shard_watch_options {
+    size_t size;
+    const char *keyspace;
+    /* The array has the latest position of each shard whose state you have kept, in any order. Any other shard starts
+     * with all its documents. The positions are copied. */
+    const cake_slice_t *positions;
+    size_t position_count;
+    /* The watch reports this many events, of any kind, before it needs cake_watch_grant. Default: 1,024. */
+    uint64_t credit;
+    /* The watch covers only the shards of which this node is a replica, and reads only the local copies. */
+    bool only_local;
+    /* Without positions, the watch skips the existing documents, except those of shards that its node gains later. */
+    bool only_new;
+} cake_shard_watch_options_t;
+
+#define CAKE_SHARD_WATCH_OPTIONS_INIT CAKE_SIZED(cake_shard_watch_options_t)
+
+/* Works like cake_store_watch_from, but each shard has its own position and its own resets. The watch accepts
+ * cake_watch_grant and cake_watch_stop, but not cake_watch_position. Returns 0 or one of these errors:
+ *
+ * - CAKE_EINVAL: An argument is invalid, a position belongs to another keyspace, or a shard has two positions.
+ * - CAKE_EPARSE or CAKE_EVERSION: A position is damaged, or is not the position of a single shard.
+ * - CAKE_ENOMEM or CAKE_ECLOSED. */
+CAKE_API int cake_store_watch_shards(cake_store_t *store, const cake_shard_watch_options_t *options,
+                                     cake_shard_event_fn fn, void *arg, cake_watch_t **watch);
+
+/* Works like cake_store_scan, but reads only the local copies of the listed shards. If `shards` is NULL, the scan
+ * covers the shards that this node has at the start of the call. To scan in pages, pass the same list for each page.
+ *
+ * The scan fails with CAKE_EUNAVAILABLE, perhaps after some documents, if a shard is not on this node or leaves before
+ * it has been read. cake_store_last_message then names the shard. A shard that does not exist is CAKE_EINVAL. */
+CAKE_API int cake_store_scan_local(cake_store_t *store, const char *keyspace, const uint32_t *shards, size_t count,
+                                   const cake_scan_t *range, cake_doc_fn fn, void *arg);
+
+/* Stores the number of the shard that has this key. Any thread may call this function, and it never waits. Returns 0,
+ * CAKE_EINVAL or CAKE_ECLOSED. */
+CAKE_API int cake_store_shard_of(cake_store_t *store, const char *keyspace, cake_key_t key, uint32_t *shard);
+
+/* This struct says where a shard is. A node that is still copying the shard is not listed. */
+typedef struct cake_shard_route {
+    /* These nodes have the shard. The first live_count of them are up. */
+    const uint16_t *node_ids;
+    size_t count, live_count;
+    /* This node has the shard, and comes first in node_ids. */
+    bool is_local;
+} cake_shard_route_t;
+
+typedef struct cake_shard_map {
+    /* This array is indexed by the number of the shard. */
+    const cake_shard_route_t *const *shards;
+    size_t shard_count;
+} cake_shard_map_t;
+
+/* Stores the locations of all shards of a keyspace in *map, as this node knows them. The call sends no message, and any
+ * thread may make it. Returns 0, CAKE_EINVAL, CAKE_ENOMEM, CAKE_ECLOSED, or CAKE_ENOTJOINED if this node is new and
+ * does not know the keyspaces of its cluster yet. */
+CAKE_API int cake_store_shard_map(cake_store_t *store, const char *keyspace, cake_shard_map_t **map);
+
+/* Frees a map, which may be NULL. */
+CAKE_API void cake_shard_map_free(cake_shard_map_t *map);
+
 #ifdef __cplusplus
 }
 #endif

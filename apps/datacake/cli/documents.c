@@ -96,6 +96,8 @@ static const flag_t watch_flags[] = {
     {"after", "ID",
      "Resumes from the watch position that an earlier watch printed when its stream ended. An empty position ('') "
      "first prints all existing documents. Default: only new changes are printed."},
+    {"by-shard", NULL, "Gives each shard its own position and its own resets."},
+    {"local", NULL, "Watches only the shards of the node, and reports when it gains or loses one. Implies --by-shard."},
     CLIENT_FLAGS,
     {NULL, NULL, NULL},
 };
@@ -337,6 +339,7 @@ typedef struct line_printer {
     text_t line;
     text_t id;             /* of the last event */
     text_t next_id, event; /* of the one that is being read; what is printed of it */
+    json_t *positions;     /* In a watch by shard, this object maps the number of each shard to its position. */
 } line_printer_t;
 
 static int print_lines(void *arg, const char *data, size_t len)
@@ -488,12 +491,53 @@ static int run_keyspaces(const args_t *args)
 
 /* ---- watch: each event on one line of JSON ----------------------------------------------------------------------- */
 
+/* Returns 0 or CAKE_ENOMEM. An event without a position is the loss of its shard. */
+static int note_position(line_printer_t *printer)
+{
+    const char *data = strchr(printer->event.data, '{');
+    json_t *event = data == NULL ? NULL : json_loads(data, JSON_ALLOW_NUL, NULL);
+    json_t *position = json_object_get(event, "position");
+    char shard[24];
+    int err = 0;
+    snprintf(shard, sizeof(shard), "%lld", number_of(event, "shard"));
+    if (position != NULL)
+        err = json_object_set(printer->positions, shard, position);
+    else if (json_object_get(event, "shard") != NULL)
+        json_object_del(printer->positions, shard);
+    json_decref(event);
+    return err == 0 ? 0 : CAKE_ENOMEM;
+}
+
+/* Returns the positions of a comma-separated list by their shards. */
+static json_t *split_positions(const char *list)
+{
+    json_t *positions = json_object();
+    while (*list != '\0') {
+        const size_t len = strcspn(list, ",");
+        char shard[24];
+        snprintf(shard, sizeof(shard), "%.*s", (int)strcspn(list, ":,"), list);
+        json_object_set_new(positions, shard, json_stringn(list, len));
+        list += len + (list[len] == ',');
+    }
+    return positions;
+}
+
+/* Returns the value of --after that resumes the watch. */
+static const char *last_position(const args_t *args, line_printer_t *printer)
+{
+    for (void *at = json_object_iter(printer->positions); at != NULL;
+         at = json_object_iter_next(printer->positions, at))
+        text_printf(&printer->id, "%s%s", printer->id.len > 0 ? "," : "",
+                    json_string_value(json_object_iter_value(at)));
+    return printer->id.len > 0 ? printer->id.data : printer->positions != NULL ? "" : args_value(args, "after", "");
+}
+
 /* An event ends with an empty line: one that is cut before it comes again. */
 static int print_event(line_printer_t *printer)
 {
     const text_t *line = &printer->line;
     if (line->len > 7 && memcmp(line->data, "event: ", 7) == 0)
-        text_printf(&printer->event, "%-7s", line->data + 7);
+        text_printf(&printer->event, "%-6s ", line->data + 7);
     if (line->len > 6 && memcmp(line->data, "data: ", 6) == 0)
         text_printf(&printer->event, "%s\n", line->data + 6);
     if (line->len > 4 && memcmp(line->data, "id: ", 4) == 0) {
@@ -504,6 +548,8 @@ static int print_event(line_printer_t *printer)
         return CAKE_ENOMEM;
     if (line->len == 0 && printer->event.len > 0) {
         fwrite(printer->event.data, 1, printer->event.len, stdout);
+        if (printer->positions != NULL && note_position(printer) != 0)
+            return CAKE_ENOMEM;
         text_clear(&printer->event);
     }
     if (line->len == 0 && printer->next_id.len > 0) {
@@ -540,12 +586,16 @@ static int run_watch(const args_t *args)
         make_path(&path, "/watch/", args->operands[0]);
         add_query(&path, &separator, "after", args_value(args, "after", NULL));
         add_query(&path, &separator, "values", args_has(args, "values") ? "1" : NULL);
+        add_query(&path, &separator, "by_shard", args_has(args, "by-shard") ? "1" : NULL);
+        add_query(&path, &separator, "local", args_has(args, "local") ? "1" : NULL);
+        if (args_has(args, "by-shard") || args_has(args, "local"))
+            printer.positions = split_positions(args_value(args, "after", ""));
         status = path.failed ? fail(args, EXIT_OTHER, "out of memory") : client_from_args(args, &client);
     }
     if (status == 0) {
         int err = client_request(client, "GET", path.data, NULL, 0, print_events, &printer, &response);
         bool has_ended = response.status == 200 && (err == 0 || err == CAKE_ECONNECTION || err == CAKE_ETIMEDOUT);
-        const char *last = printer.id.len > 0 ? printer.id.data : args_value(args, "after", "");
+        const char *last = last_position(args, &printer);
         status = has_ended ? fail(args, EXIT_UNREACHABLE,
                                   "the watch stream ended; resume it on any node with --after '%s'", last)
                            : client_fail(args, client, err, &response);
@@ -554,6 +604,7 @@ static int run_watch(const args_t *args)
     text_free(&printer.line);
     text_free(&printer.id);
     text_free(&printer.next_id);
+    json_decref(printer.positions);
     text_free(&printer.event);
     response_free(&response);
     text_free(&path);

@@ -343,14 +343,25 @@ void connection_wake(httpd_connection_t *connection)
         serve(connection, false);
 }
 
+void httpd_allow_slow_reader(httpd_connection_t *connection)
+{
+    connection->out.waits_for_reader = connection->checks_acks = true;
+    transport_allow_stalls(&connection->transport);
+}
+
 /* Ticks are counted, not time: a process that was paused has not waited for its clients. */
 void connection_tick(httpd_connection_t *connection)
 {
     const unsigned idle_s = connection->worker->httpd->options.idle_s;
+    if (connection->checks_acks && connection->stage != STAGE_CLOSED) {
+        const bool is_unanswered = transport_is_unanswered(&connection->transport);
+        connection->unanswered_ticks = is_unanswered ? connection->unanswered_ticks + 1 : 0;
+        connection->is_lost |= connection->unanswered_ticks > idle_s;
+    }
     if (connection->is_suspended || connection->stage == STAGE_NEW || connection->stage == STAGE_CLOSED)
         return;
     connection->stage_ticks++;
-    bool is_silent = ++connection->silent_ticks > idle_s;
+    bool is_silent = connection->out.waits_for_reader ? connection->is_lost : ++connection->silent_ticks > idle_s;
     bool is_between = connection->stage == STAGE_HEAD && connection->parser.head.len == 0;
     if (connection->stage == STAGE_LINGER ? connection->stage_ticks > LINGER_TICKS : is_silent && is_between) {
         transport_end(&connection->transport);

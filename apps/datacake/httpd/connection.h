@@ -34,6 +34,7 @@ typedef struct outgoing {
     void *arg;
     bool is_chunked;
     bool is_last;
+    bool waits_for_reader; /* The idle timeout does not apply to this response. */
 } outgoing_t;
 
 struct httpd_connection {
@@ -49,6 +50,8 @@ struct httpd_connection {
     bool is_lost; /* it is cut as soon as it is not suspended */
     void *own;
     unsigned silent_ticks, stage_ticks; /* seconds without a byte; and in STAGE_HEAD or STAGE_LINGER */
+    bool checks_acks;                   /* The ticks replace the kernel's timeout for a client that has vanished. */
+    unsigned unanswered_ticks;
 
     /* Read, and not taken yet: a piece of the body, and behind it bytes that the parser has not seen. Both lie in the
      * worker's buffer while the connection is served, and in `kept` if any is left after that. */

@@ -84,6 +84,10 @@ const char *httpd_target(const httpd_connection_t *connection);                 
 const char *httpd_header(const httpd_connection_t *connection, const char *name); /* the first; NULL: none */
 int httpd_socket(const httpd_connection_t *connection);                           /* to ask for its addresses */
 
+/* Lets the client read the next response as slowly as it likes. The connection is still cut if the client's machine
+ * has acknowledged nothing for idle_s. */
+void httpd_allow_slow_reader(httpd_connection_t *connection);
+
 /* Nothing happens to a suspended connection, not even its end. Each suspend takes one resume, from any thread and at
  * any time after it; the request may be gone when that returns. */
 void httpd_suspend(httpd_connection_t *connection);

@@ -3,8 +3,8 @@
 
 #include <errno.h>
 #include <limits.h>
+#include <linux/tcp.h>
 #include <netinet/in.h>
-#include <netinet/tcp.h>
 #include <sys/socket.h>
 #include <unistd.h>
 
@@ -41,6 +41,21 @@ int transport_open(transport_t *transport, int socket, SSL_CTX *tls, unsigned id
                  SSL_MODE_ENABLE_PARTIAL_WRITE | SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER | SSL_MODE_RELEASE_BUFFERS);
     SSL_set_accept_state(transport->tls);
     return 0;
+}
+
+void transport_allow_stalls(transport_t *transport)
+{
+    const unsigned none = 0;
+    setsockopt(transport->socket, IPPROTO_TCP, TCP_USER_TIMEOUT, &none, sizeof(none));
+}
+
+bool transport_is_unanswered(const transport_t *transport)
+{
+    struct tcp_info info = {0};
+    socklen_t len = sizeof(info);
+    if (getsockopt(transport->socket, IPPROTO_TCP, TCP_INFO, &info, &len) != 0 || info.tcpi_last_ack_recv < 1000)
+        return false;
+    return info.tcpi_probes > 0 || (info.tcpi_unacked > 0 && info.tcpi_last_ack_recv > info.tcpi_last_data_sent);
 }
 
 static ssize_t result_of_socket(ssize_t moved, ssize_t wants)

@@ -17,6 +17,10 @@ enum { TRANSPORT_IS_OVER = 0, TRANSPORT_WANTS_READ = -1, TRANSPORT_WANTS_WRITE =
 
 /* Takes the socket over, also after an error. tls may be NULL. CAKE_ENOMEM. */
 int transport_open(transport_t *transport, int socket, SSL_CTX *tls, unsigned idle_s);
+/* Disables the kernel's timeout, which also ends a connection whose receive window stays closed. */
+void transport_allow_stalls(transport_t *transport);
+/* Returns whether the peer owes an acknowledgment, and has sent none for a second. */
+bool transport_is_unanswered(const transport_t *transport);
 /* size holds a record of TLS: so what is not read yet is in the socket, where a loop sees it. */
 ssize_t transport_read(transport_t *transport, void *out, size_t size);
 /* What could not be written has to be the next that is. */

@@ -14,6 +14,7 @@
 #include "server/admin/settings.h"
 #include "server/admin/shard_check.h"
 #include "server/admin/shards.h"
+#include "server/http/shard_map.h"
 #include "server/http/store_shards.h"
 #include "server/routes.h"
 
@@ -25,13 +26,13 @@ static const char *const delete_queries[] = {"consistency", NULL};
 static const char *const add_queries[] = {"consistency", "add", NULL};
 static const char *const read_queries[] = {"consistency", NULL};
 static const char *const list_queries[] = {"prefix", "after", "limit", "values", "consistency", NULL};
-static const char *const kv_queries[] = {"prefix", "after", "limit", "values", "consistency", "export", NULL};
+static const char *const kv_queries[] = {"prefix", "after", "limit", "values", "consistency", "export", "local", NULL};
 static const char *const scan_queries[] = {"prefix", "after", "limit", "values", "export", NULL};
 static const char *const unlisted_queries[] = {"prefix", "without_lists", "consistency", NULL};
 static const char *const item_queries[] = {"after", "limit", NULL};
 static const char *const member_queries[] = {"prefix", "after", "limit", NULL};
 static const char *const score_queries[] = {"least", "most", "skip", "limit", "descending", NULL};
-static const char *const watch_queries[] = {"after", "values", NULL};
+static const char *const watch_queries[] = {"after", "values", "by_shard", "local", NULL};
 static const char *const convert_queries[] = {"db", "from", "to", "old_keys", NULL};
 static const char *const load_queries[] = {"chunk", "load", NULL};
 static const char *const fence_queries[] = {"claim", "finish", NULL};
@@ -438,6 +439,8 @@ const route_t http_routes[] = {
      .queries = unlisted_queries,
      .finish = list_unlisted,
      .end = counters_end},
+    {.path = "/shards/{}", .method = METHOD_GET, .finish = shard_map_get},
+    {.path = "/shards/{}/{}", .method = METHOD_GET, .finish = shard_map_get},
     {.path = "/watch/{}",
      .method = METHOD_GET,
      .queries = watch_queries,

@@ -636,14 +636,26 @@ static bool is_there(cake_slice_t slice)
     return slice.data != NULL || slice.len == 0;
 }
 
+static int scan_anywhere(scan_t *scan)
+{
+    if (!may_read_here(scan->store))
+        return scan_elsewhere(scan);
+    run_scan(scan);
+    return scan->err;
+}
+
+int cake__store_scan_copy(cake_store_t *store, cake_slice_t keyspace, const cake_scan_t *range, cake_row_fn fn,
+                          void *arg)
+{
+    scan_t scan = {.store = store, .keyspace = keyspace, .range = *range, .row_fn = fn, .arg = arg};
+    return scan_anywhere(&scan);
+}
+
 static int scan_unsharded(cake_store_t *store, const char *keyspace, const cake_scan_t *range, cake_doc_fn fn,
                           void *arg)
 {
     scan_t scan = {.store = store, .keyspace = cake__slice_str(keyspace), .range = *range, .fn = fn, .arg = arg};
-    if (!may_read_here(store))
-        return scan_elsewhere(&scan);
-    run_scan(&scan);
-    return scan.err;
+    return scan_anywhere(&scan);
 }
 
 int cake_store_scan_explained(cake_store_t *store, const char *keyspace, const cake_scan_t *range, cake_doc_fn fn,

@@ -31,6 +31,9 @@ int cake__store_scan_rows(cake_store_t *store, cake_slice_t keyspace, const cake
 /* Passes the rows of the documents that cake_store_scan would report. */
 int cake__store_scan_visible(cake_store_t *store, cake_slice_t keyspace, const cake_scan_t *range, cake_row_fn fn,
                              void *arg);
+/* Works like cake__store_scan_visible, but outside cake__store_read, on any thread that has entered the store. */
+int cake__store_scan_copy(cake_store_t *store, cake_slice_t keyspace, const cake_scan_t *range, cake_row_fn fn,
+                          void *arg);
 /* Works like cake__store_get_one, under the rules of cake__memory_peek. Returns CAKE_ENOTFOUND if there is no row. */
 int cake__store_peek(cake_store_t *store, cake_slice_t keyspace, cake_slice_t key, uint64_t as_of_ms, cake_row_t *out);
 

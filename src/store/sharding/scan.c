@@ -13,6 +13,7 @@
 
 #include <stdio.h>
 
+#include "base/bits.h"
 #include "base/heap.h"
 #include "store/documents/expiry.h"
 #include "store/documents/task.h"
@@ -45,6 +46,7 @@ typedef struct {
 struct merge {
     cake_store_t *store;
     cake__sharded_t *keyspace;
+    const uint64_t *local; /* If this set is given, the scan reads only the local copies of these shards. */
     cake_scan_t range; /* This part of the range is left. */
     uint8_t after[CAKE_KEY_MAX];
     cake__heap_t heap;
@@ -55,6 +57,38 @@ struct merge {
     char *why;
     cursor_t cursors[];
 };
+
+typedef struct {
+    cake_work_t work;
+    cake__forwarded_t *request;
+    cake_scan_t range;
+    cake_slice_t due;
+    uint64_t rows, bytes; /* The page has room for this much more. */
+    int err;
+    cake__buf_t out;
+} page_t;
+
+/* Returns 1 when the page is full. */
+static int add_row(void *arg, const cake_row_t *row)
+{
+    page_t *page = arg;
+    const cake__value_t value = cake__row_value(row);
+    const size_t len = row->value.len - (page->range.keys_only ? cake__value_plain(&value).len : 0);
+    const size_t bytes = ROW_BYTES + row->key.len + len;
+    const bool is_due = page->out.len == 0 && cake__slice_compare(row->key, page->due) <= 0;
+    const bool fits = page->rows > 0 && (is_due || bytes <= page->bytes);
+    cake__put_u8(&page->out, fits);
+    cake__put_string(&page->out, row->key);
+    if (!fits)
+        return 1;
+    cake__put_u64(&page->out, row->hlc);
+    cake__put_u64(&page->out, row->dot.actor);
+    cake__put_varint(&page->out, row->dot.seq);
+    cake__put_string(&page->out, cake__slice(row->value.data, len));
+    page->rows--;
+    page->bytes -= cake__min_u64(page->bytes, bytes);
+    return page->out.err;
+}
 
 static bool is_before(const cake__heap_node_t *left, const cake__heap_node_t *right)
 {
@@ -128,6 +162,12 @@ static void on_page(const cake__forward_outcome_t *outcome, void *arg)
     (void)request_pages(cursor->merge);
 }
 
+static uint64_t rows_wanted(const cursor_t *cursor)
+{
+    const size_t limit = cursor->merge->range.limit;
+    return limit == 0 ? cursor->rows : cake__min_u64(cursor->rows, limit);
+}
+
 static int request_page(cursor_t *cursor)
 {
     const merge_t *merge = cursor->merge;
@@ -137,7 +177,7 @@ static int request_page(cursor_t *cursor)
     cake__put_string(&out, range->after);
     cake__put_string(&out, cursor->head.key);
     cake__put_u8(&out, range->keys_only);
-    cake__put_varint(&out, range->limit == 0 ? cursor->rows : cake__min_u64(cursor->rows, range->limit));
+    cake__put_varint(&out, rows_wanted(cursor));
     cake__put_varint(&out, cursor->bytes);
     const cake__forward_request_t request = {.kind = CAKE__FORWARD_SCAN,
                                              .body = cake__buf_slice(&out),
@@ -166,9 +206,38 @@ static int request_pages(void *arg)
 
 /* ---- Merging, on the caller's thread ----------------------------------------------------------------------------- */
 
+static void read_local_page(cursor_t *cursor)
+{
+    merge_t *merge = cursor->merge;
+    cake__store_shard_t *shard = shard_of(cursor);
+    page_t page = {.range = merge->range,
+                   .due = cursor->head.key,
+                   .rows = rows_wanted(cursor),
+                   .bytes = cursor->bytes,
+                   .out.alloc = merge->store->alloc};
+    page.range.limit = (size_t)page.rows + 1;
+    if (!cake__shard_pin(shard)) {
+        merge->err = CAKE_EUNAVAILABLE;
+        cake__shard_say(shard, merge->why, "this node does not have the shard, or has lost it during the local scan");
+        return;
+    }
+    int err = cake__store_scan_copy(merge->store, cake__slice_str(shard->name), &page.range, add_row, &page);
+    cake__shard_unpin(shard);
+    err = err < 0 ? err : page.out.err;
+    note_error(cursor, err != 0 ? err : take_page(cursor, cake__buf_slice(&page.out)), NULL);
+    cake__buf_free(&page.out);
+}
+
 static int fetch_pages(merge_t *merge, unsigned first, unsigned count)
 {
     CAKE_ASSERT(merge->in_flight == 0 && first + count <= merge->keyspace->definition.shard_count);
+    if (merge->local != NULL) {
+        for (unsigned i = first; i < first + count && merge->err == 0; i++) {
+            if (cake__bits_have(merge->local, i))
+                read_local_page(&merge->cursors[i]);
+        }
+        return merge->err;
+    }
     merge->next = first;
     merge->end = first + count;
     const int err = cake__run_and_wait(merge->store->env, request_pages, merge, &merge->gate);
@@ -228,7 +297,7 @@ static int run_merge(merge_t *merge, cake_doc_fn fn, void *arg)
     return err;
 }
 
-int cake__scan_sharded(cake__sharded_t *keyspace, const cake_scan_t *range, cake_doc_fn fn, void *arg,
+static int scan(cake__sharded_t *keyspace, const uint64_t *local, const cake_scan_t *range, cake_doc_fn fn, void *arg,
                        char why[CAKE__SHARD_TEXT_MAX])
 {
     cake_store_t *store = keyspace->shards[0].store;
@@ -236,7 +305,7 @@ int cake__scan_sharded(cake__sharded_t *keyspace, const cake_scan_t *range, cake
     merge_t *merge = cake__calloc(store->alloc, 1, sizeof *merge + count * sizeof(cursor_t));
     if (merge == NULL)
         return CAKE_ENOMEM;
-    *merge = (merge_t){.store = store, .keyspace = keyspace, .range = *range};
+    *merge = (merge_t){.store = store, .keyspace = keyspace, .local = local, .range = *range};
     merge->why = why;
     /* No key is longer, so the rest of these two cannot change the result. */
     merge->range.prefix.len = (size_t)cake__min_u64(range->prefix.len, CAKE_KEY_MAX + 1);
@@ -258,39 +327,19 @@ int cake__scan_sharded(cake__sharded_t *keyspace, const cake_scan_t *range, cake
     return err;
 }
 
-/* ---- The voter --------------------------------------------------------------------------------------------------- */
-
-typedef struct {
-    cake_work_t work;
-    cake__forwarded_t *request;
-    cake_scan_t range;
-    cake_slice_t due;
-    uint64_t rows, bytes; /* The page has room for this much more. */
-    int err;
-    cake__buf_t out;
-} page_t;
-
-/* Returns 1 when the page is full. */
-static int add_row(void *arg, const cake_row_t *row)
+int cake__scan_sharded(cake__sharded_t *keyspace, const cake_scan_t *range, cake_doc_fn fn, void *arg,
+                       char why[CAKE__SHARD_TEXT_MAX])
 {
-    page_t *page = arg;
-    const cake__value_t value = cake__row_value(row);
-    const size_t len = row->value.len - (page->range.keys_only ? cake__value_plain(&value).len : 0);
-    const size_t bytes = ROW_BYTES + row->key.len + len;
-    const bool is_due = page->out.len == 0 && cake__slice_compare(row->key, page->due) <= 0;
-    const bool fits = page->rows > 0 && (is_due || bytes <= page->bytes);
-    cake__put_u8(&page->out, fits);
-    cake__put_string(&page->out, row->key);
-    if (!fits)
-        return 1;
-    cake__put_u64(&page->out, row->hlc);
-    cake__put_u64(&page->out, row->dot.actor);
-    cake__put_varint(&page->out, row->dot.seq);
-    cake__put_string(&page->out, cake__slice(row->value.data, len));
-    page->rows--;
-    page->bytes -= cake__min_u64(page->bytes, bytes);
-    return page->out.err;
+    return scan(keyspace, NULL, range, fn, arg, why);
 }
+
+int cake__scan_local(cake__sharded_t *keyspace, const uint64_t *shards, const cake_scan_t *range, cake_doc_fn fn,
+                     void *arg, char why[CAKE__SHARD_TEXT_MAX])
+{
+    return scan(keyspace, shards, range, fn, arg, why);
+}
+
+/* ---- The voter --------------------------------------------------------------------------------------------------- */
 
 static void read_page(void *arg)
 {

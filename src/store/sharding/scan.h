@@ -9,6 +9,10 @@
 int cake__scan_sharded(cake__sharded_t *keyspace, const cake_scan_t *range, cake_doc_fn fn, void *arg,
                        char why[CAKE__SHARD_TEXT_MAX]);
 
+/* Works like cake__scan_sharded, but reads only the local copies of the shards in this set (base/bits.h). */
+int cake__scan_local(cake__sharded_t *keyspace, const uint64_t *shards, const cake_scan_t *range, cake_doc_fn fn,
+                     void *arg, char why[CAKE__SHARD_TEXT_MAX]);
+
 void cake__serve_scan(cake__forwarded_t *request, void *arg);
 
 #endif

@@ -5,7 +5,8 @@
  * Only a few parts are fetching or ready at a time, and a slow reader's large batches are discarded, which bounds the
  * memory. Even fewer parts are catching up for the first time, so that the others do not fall far behind again.
  *
- * A reset of one shard restarts all shards, because the watcher discards its whole copy of the keyspace.
+ * Unless the watcher follows single shards, a reset of one shard restarts all shards, because the watcher discards its
+ * whole copy of the keyspace.
  *
  *     position   version u8, keyspace u32 (of its name's hash), since u64, count varint, a position string per shard
  *
@@ -22,7 +23,9 @@
 #define BUSY_MAX     16u
 #define STARTING_MAX 8u
 #define READY_BYTES  (8u << 20) /* A feed without credit keeps no further batch above this size. */
+#define KEPT_BYTES   (512u << 10) /* A batch up to this size is never discarded. */
 #define RENEW_MS     5000u
+#define KEEP_MS      15000u
 #define WARN_MS      60000u
 #define TIMEOUTS     4u /* A fetch may take this multiple of the store's timeout, to leave time for other voters. */
 
@@ -36,6 +39,7 @@ typedef struct {
     cake__buf_t batch;
     cake__reader_t reader;
     uint64_t token;
+    uint64_t fingerprint; /* The fingerprint belongs to the position, unless it is 0. */
     uint64_t run; /* This is the actor of the voter's process. */
     uint64_t renew_ns;
     uint64_t unanswered_ns; /* No voter has replied since a fetch at this time, unless it is 0. */
@@ -46,6 +50,9 @@ typedef struct {
     bool is_stale; /* The reply to the running fetch must be ignored. */
     bool is_starting;
     bool was_tried;
+    bool is_opening; /* A request is opening the relay in advance. */
+    bool is_caught_up, has_progress; /* The watcher of single shards has had that event, or lacks a fingerprint. */
+    uint64_t progress_ns; /* The next event of progress may follow at this time. */
 } part_t;
 
 struct cake__feed {
@@ -59,7 +66,7 @@ struct cake__feed {
     unsigned started; /* The parts before this index have been queued at least once. */
     unsigned starting, busy, in_flight, tried;
     uint64_t opening_ends_ns; /* This is 0 after all shards have been tried. */
-    uint64_t warn_ns;
+    uint64_t warn_ns, keep_ns;
     bool is_pumping, is_stopped;
     cake_deferred_t pump;
     part_t parts[];
@@ -140,13 +147,20 @@ static void end_opening(cake__feed_t *feed)
     release_waiters(feed->store);
 }
 
-static void close_relays_at(const cake__feed_t *feed, uint16_t node_id)
+static void signal_node(const cake__feed_t *feed, uint16_t node_id, cake__signal_kind_t kind)
 {
     unsigned i = 0;
     while (i < feed->count && feed->parts[i].voter != node_id)
         i++;
     if (i < feed->count)
-        cake__watch_signal(feed->store, node_id, CAKE__SIGNAL_CLOSE, feed->id, CAKE__ALL_SHARDS);
+        cake__watch_signal(feed->store, node_id, kind, feed->id, CAKE__ALL_SHARDS);
+}
+
+static void signal_relays(const cake__feed_t *feed, cake__signal_kind_t kind)
+{
+    signal_node(feed, feed->store->node->id, kind);
+    CAKE_LIST_FOR_EACH(link, &feed->store->peers->all)
+    signal_node(feed, CAKE_CONTAINER_OF(link, cake__peer_t, link)->node_id, kind);
 }
 
 static void free_if_unused(cake__feed_t *feed)
@@ -154,11 +168,8 @@ static void free_if_unused(cake__feed_t *feed)
     cake_store_t *store = feed->store;
     if (!feed->is_stopped || feed->is_pumping || feed->in_flight > 0)
         return;
-    if (store->state == CAKE__STORE_RUNNING) {
-        close_relays_at(feed, store->node->id);
-        CAKE_LIST_FOR_EACH(link, &store->peers->all)
-        close_relays_at(feed, CAKE_CONTAINER_OF(link, cake__peer_t, link)->node_id);
-    }
+    if (store->state == CAKE__STORE_RUNNING)
+        signal_relays(feed, CAKE__SIGNAL_CLOSE);
     for (unsigned i = 0; i < feed->count; i++) {
         cake__buf_free(&feed->parts[i].position);
         cake__buf_free(&feed->parts[i].batch);
@@ -234,6 +245,8 @@ static void fail(part_t *part, int err, const char *message)
 static int set_position(part_t *part, cake_slice_t position)
 {
     cake__buf_t copy = {.alloc = part->position.alloc};
+    if (!cake__slice_equal(position, cake__buf_slice(&part->position)))
+        part->fingerprint = 0;
     if (position.len == part->position.len && position.len > 0) {
         memcpy(part->position.data, position.data, position.len);
         return 0;
@@ -246,23 +259,50 @@ static int set_position(part_t *part, cake_slice_t position)
     return 0;
 }
 
+static void report_event(part_t *part, cake_shard_event_kind_t kind, const cake_change_t *change)
+{
+    cake__feed_options_t *options = &part->feed->options;
+    const cake_shard_event_t event = {kind, shard_of(part)->index, cake__buf_slice(&part->position), change};
+    CAKE_ASSERT(options->credit > 0);
+    options->credit--;
+    part->has_progress = part->fingerprint == 0;
+    part->is_caught_up = kind == CAKE_WATCH_CAUGHT_UP || (part->is_caught_up && kind != CAKE_WATCH_RESET);
+    options->on_shard_event(options->arg, &event, part->fingerprint);
+}
+
+/* Runs when the watcher of single shards has all changes of the shard. A busy shard reports its progress rarely. */
+static void report_progress(part_t *part)
+{
+    cake_env_t *env = part->feed->store->env;
+    if (!part->is_caught_up) {
+        report_event(part, CAKE_WATCH_CAUGHT_UP, NULL);
+    } else if (part->has_progress && part->fingerprint != 0 && cake__now_ns(env) >= part->progress_ns) {
+        part->progress_ns = cake__deadline_ns(env, RENEW_MS);
+        report_event(part, CAKE_WATCH_PROGRESS, NULL);
+    }
+}
+
 static void take_trailer(part_t *part)
 {
     const uint64_t token = cake__get_u64(&part->reader);
     const bool has_more = cake__get_u8(&part->reader) != 0;
     const cake_slice_t position = cake__get_string(&part->reader, CAKE__FORWARD_BYTES_MAX);
+    const uint64_t fingerprint = cake__reader_left(&part->reader) > 0 ? cake__get_u64(&part->reader) : 0;
     const int err = cake__reader_done(&part->reader) ? set_position(part, position) : CAKE_EPARSE;
     if (err != 0) {
         fail(part, err, NULL);
         return;
     }
     part->token = token;
+    part->fingerprint = fingerprint != 0 ? fingerprint : part->fingerprint;
     part->since = has_more ? part->since : part->asked_at;
     part->is_due |= has_more;
     part->renew_ns = cake__deadline_ns(part->feed->store->env, RENEW_MS);
     if (!has_more)
         end_start(part);
     end_batch(part);
+    if (!has_more && part->feed->options.on_shard_event != NULL)
+        report_progress(part);
 }
 
 static bool is_saturated(const cake__feed_t *feed)
@@ -273,7 +313,7 @@ static bool is_saturated(const cake__feed_t *feed)
     return feed->options.credit == 0 && bytes > READY_BYTES;
 }
 
-/* A batch without changes needs no credit. If it has more, its relay is waiting, and other parts may start. */
+/* A batch without changes needs no credit, unless it can cause an event of its shard. If it has more, its relay is waiting, and other parts may start. */
 static void take_batch(part_t *part, const cake__forward_outcome_t *outcome)
 {
     const cake__peer_t *peer = cake__peer_find(part->feed->store, outcome->node_id);
@@ -283,14 +323,16 @@ static void take_batch(part_t *part, const cake__forward_outcome_t *outcome)
     part->reader = cake__reader(part->batch.data, part->batch.len);
     if (part->batch.len == 0) {
         fail(part, part->batch.err != 0 ? part->batch.err : CAKE_EPARSE, NULL);
-    } else if (part->batch.data[0] == 0) {
+    } else if (part->batch.data[0] == 0 && part->feed->options.on_shard_event == NULL) {
         (void)cake__get_u8(&part->reader);
         end_start(part);
         take_trailer(part);
-    } else if (is_saturated(part->feed)) {
+    } else if (part->batch.len > KEPT_BYTES && is_saturated(part->feed)) {
         part->is_due = true; /* The next fetch has an outdated token, so a new relay starts at the position. */
         end_batch(part);
     } else {
+        if (part->batch.data[0] == 0)
+            end_start(part);
         part->state = IS_READY;
         cake__list_push_back(&part->feed->ready, &part->link);
         pump_later(part->feed);
@@ -328,15 +370,16 @@ static void on_fetched(const cake__forward_outcome_t *outcome, void *arg)
     }
 }
 
-static void fetch(part_t *part)
+static int send_fetch(part_t *part, unsigned flags, cake__forward_fn done)
 {
     cake__feed_t *feed = part->feed;
+    const bool has_fingerprint = (flags & CAKE__FETCH_NEVER_REPLAYS) == 0;
     const uint64_t timeout_ms = feed->store->options.timeout_ms + 2 * CAKE__RELAY_WAIT_MS;
     cake__buf_t out = {.alloc = feed->store->alloc};
     cake__put_u64(&out, feed->id);
     cake__put_u64(&out, part->token);
-    cake__put_u8(&out, (uint8_t)feed->options.flags);
-    cake__put_u64(&out, part->since);
+    cake__put_u8(&out, (uint8_t)(flags | (has_fingerprint ? CAKE__FETCH_HAS_FINGERPRINT : 0)));
+    cake__put_u64(&out, has_fingerprint && part->position.len > 0 ? part->fingerprint : part->since);
     cake__put_string(&out, cake__buf_slice(&part->position));
     const cake__forward_request_t request = {.kind = CAKE__FORWARD_WATCH,
                                              .body = cake__buf_slice(&out),
@@ -344,17 +387,48 @@ static void fetch(part_t *part)
                                              .is_repeatable = true,
                                              .patience_ms = timeout_ms / 2 + 1,
                                              .preferred = part->voter};
-    const int err = out.err != 0 ? out.err : cake__shard_forward(shard_of(part), &request, on_fetched, part);
+    const int err = out.err != 0 ? out.err : cake__shard_forward(shard_of(part), &request, done, part);
     cake__buf_free(&out);
+    feed->in_flight += err == 0;
+    return err;
+}
+
+static void fetch(part_t *part)
+{
+    cake__feed_t *feed = part->feed;
+    const int err = send_fetch(part, feed->options.flags, on_fetched);
     part->state = IS_FETCHING;
     part->asked_at = cake__feed_now(feed->store);
     part->unanswered_ns = part->unanswered_ns != 0 ? part->unanswered_ns : cake__now_ns(feed->store->env);
     feed->busy++;
-    feed->in_flight += err == 0;
     if (err != 0) {
         note_try(part);
         fail(part, err, NULL);
     }
+}
+
+static void on_opened(const cake__forward_outcome_t *outcome, void *arg)
+{
+    part_t *part = arg;
+    cake__feed_t *feed = part->feed;
+    feed->in_flight--;
+    part->is_opening = false;
+    if (outcome->err == 0 && part->voter == 0)
+        part->voter = outcome->node_id;
+    if (feed->is_stopped)
+        free_if_unused(feed);
+    else
+        pump_later(feed);
+}
+
+/* Opens the relay of a part that waits for its first turn. A part that starts with all documents can miss nothing. */
+static void open_in_advance(part_t *part)
+{
+    const bool waits = part->state == IS_QUEUED || part >= part->feed->parts + part->feed->started;
+    if (!waits || part->voter != 0 || part->is_opening || (part->position.len == 0 && part->since == 0))
+        return;
+    part->token = cake__draw_u64(part->feed->store->env) >> 1;
+    part->is_opening = send_fetch(part, CAKE__FETCH_ONLY_OPENS, on_opened) == 0;
 }
 
 /* ---- Reporting --------------------------------------------------------------------------------------------------- */
@@ -365,7 +439,7 @@ static void reset(cake__feed_t *feed)
         part_t *part = &feed->parts[i];
         part->is_due = part->is_starting = false;
         part->is_stale = part->state == IS_FETCHING;
-        part->token = part->since = 0;
+        part->token = part->since = part->fingerprint = 0;
         cake__buf_free(&part->position);
         if (part->state == IS_READY)
             end_batch(part);
@@ -394,10 +468,16 @@ static void report_change(part_t *part)
     change.value = cake__get_string(reader, CAKE__FORWARD_BYTES_MAX);
     const cake_slice_t position = cake__get_string(reader, CAKE__FORWARD_BYTES_MAX);
     const bool is_reset = (flags & CAKE__FED_RESET) != 0;
-    const int err = reader->err != 0 ? CAKE_EPARSE : is_reset ? 0 : set_position(part, position);
+    const bool is_by_shard = options->on_shard_event != NULL;
+    const int err = reader->err != 0 ? CAKE_EPARSE : is_reset && !is_by_shard ? 0 : set_position(part, position);
     if (err != 0) {
         fail(part, err, NULL);
+    } else if (is_by_shard) {
+        part->fingerprint = 0;
+        part->since = is_reset ? 0 : part->since;
+        report_event(part, is_reset ? CAKE_WATCH_RESET : CAKE_WATCH_CHANGE, is_reset ? NULL : &change);
     } else if (!is_reset) {
+        part->fingerprint = 0;
         options->credit--;
         options->fn(options->arg, &change);
     } else if ((options->flags & CAKE__FETCH_NEVER_REPLAYS) == 0) {
@@ -413,6 +493,8 @@ static void report(cake__feed_t *feed)
         reset(feed);
     while (!feed->is_stopped && !cake__list_is_empty(&feed->ready)) {
         part_t *part = CAKE_CONTAINER_OF(feed->ready.next, part_t, link);
+        if (feed->options.credit == 0 && feed->options.on_shard_event != NULL)
+            return;
         if (cake__reader_left(&part->reader) == 0 || *part->reader.at == 0) {
             (void)cake__get_u8(&part->reader);
             take_trailer(part);
@@ -462,10 +544,14 @@ bool cake__feeds_ring(cake_store_t *store, uint16_t voter, uint64_t feed_id, uns
     CAKE_LIST_FOR_EACH(link, &store->watching->feeds)
     {
         cake__feed_t *feed = CAKE_CONTAINER_OF(link, cake__feed_t, link);
-        if (feed->id != feed_id || shard >= feed->started)
+        if (feed->id != feed_id || shard >= feed->count)
             continue;
-        make_due(&feed->parts[shard]);
-        return feed->parts[shard].voter == voter || feed->parts[shard].state == IS_FETCHING;
+        part_t *part = &feed->parts[shard];
+        if (shard >= feed->started && part->token == 0)
+            return false;
+        if (shard < feed->started)
+            make_due(part);
+        return part->voter == voter || part->state == IS_FETCHING || part->is_opening;
     }
     return false;
 }
@@ -478,6 +564,21 @@ static bool may_have_lost_relay(const part_t *part)
            (peer != NULL && (peer->status != CAKE_ALIVE || !peer->has_store || peer->actor != part->run));
 }
 
+static void keep_relays(cake__feed_t *feed)
+{
+    cake_env_t *env = feed->store->env;
+    const bool is_waiting =
+        feed->started < feed->count || !cake__list_is_empty(&feed->queue) || !cake__list_is_empty(&feed->ready);
+    if (!is_waiting || (feed->options.flags & CAKE__FETCH_NEVER_REPLAYS) != 0 || cake__store_is_stopping(feed->store))
+        return;
+    for (unsigned i = 0; i < feed->count; i++)
+        open_in_advance(&feed->parts[i]);
+    if (cake__now_ns(env) < feed->keep_ns)
+        return;
+    feed->keep_ns = cake__deadline_ns(env, KEEP_MS);
+    signal_relays(feed, CAKE__SIGNAL_KEEP);
+}
+
 void cake__feeds_tick(cake_store_t *store)
 {
     const uint64_t now_ns = cake__now_ns(store->env);
@@ -486,6 +587,7 @@ void cake__feeds_tick(cake_store_t *store)
         cake__feed_t *feed = CAKE_CONTAINER_OF(link, cake__feed_t, link);
         if (now_ns >= feed->opening_ends_ns || cake__store_is_stopping(store))
             end_opening(feed);
+        keep_relays(feed);
         for (part_t *part = feed->parts; part < feed->parts + feed->started; part++) {
             if (part->state == IS_IDLE && (now_ns >= part->renew_ns || may_have_lost_relay(part)))
                 make_due(part);
@@ -521,6 +623,14 @@ void cake__feed_position(const cake__feed_t *feed, cake__buf_t *out)
     cake__put_varint(out, count);
     for (unsigned i = 0; i < count; i++)
         cake__put_string(out, cake__buf_slice(&feed->parts[i].position));
+}
+
+int cake__feed_resume_shard(cake__feed_t *feed, unsigned shard, cake_slice_t position, uint64_t fingerprint)
+{
+    CAKE_ASSERT(shard < feed->count && feed->started == 0);
+    const int err = set_position(&feed->parts[shard], position);
+    feed->parts[shard].fingerprint = fingerprint;
+    return err;
 }
 
 /* Only a voter can resolve the position of a shard, but any node can parse it. */

@@ -1,5 +1,5 @@
 /* from_watch.h declares the state of a watch from a position. watch_from.c runs such a watch, watch_calls.c has its
- * public calls, and relay.c uses it to serve a shard. */
+ * public calls, and relay.c and shard_watch.c own such watches for single shards. */
 #ifndef CAKE_STORE_FROM_WATCH_H
 #define CAKE_STORE_FROM_WATCH_H
 
@@ -41,6 +41,7 @@ typedef struct cake__from_watch {
     uint64_t tag;          /* the same, of that position */
     bool has_deadlines;    /* the same */
     uint64_t dropped_hash; /* the same, until the round ends */
+    uint64_t fingerprint;  /* This fingerprint belongs to the given position, unless it is 0. */
     uint64_t last;         /* the actor of the last reported change */
     cake__buf_t expired;   /* documents, to be told: whether by a deadline, stamp, key. Live: there are none */
     size_t expired_at;
@@ -58,11 +59,14 @@ typedef struct cake__from_watch {
 
     struct cake__feed *feed; /* If the keyspace is sharded, this feed does all the work (feed.h). */
     struct {
-        cake_deferred_t *step; /* This runs after each turn of the watch. It is NULL unless a relay owns the watch. */
+        cake_deferred_t *step; /* This runs after each turn of the watch. It is NULL unless the watch has an owner. */
+        /* If this callback is set, the watch shares its credit with others, and asks for it before each turn. */
+        uint64_t (*credit)(void *arg);
+        bool holds_purges;     /* The reader may have to resume from an earlier position. */
         size_t bytes;          /* The watch falls behind at a larger commit, and fetches this much at a time. */
         bool never_replays;    /* After a reset, the watch continues where it was, or else at `since`. */
         cake_hlc_t since;
-    } relay;
+    } owner;
 } cake__from_watch_t;
 
 /* Opens a watch of a keyspace that the caller has found. Returns the errors of cake_store_watch_from. */
@@ -78,6 +82,11 @@ int cake__from_watch_read_given(cake__from_watch_t *watch);
 
 /* Appends nothing if the watch of a relay starts at a timestamp, and has not begun its first round. */
 void cake__from_watch_position(const cake__from_watch_t *watch, cake__buf_t *out);
+
+/* Returns the *fingerprint* of the documents that the reader has at the current position. A watch that resumes with it
+ * can prove that it has missed no expiry. The result is 0 if that proof is unnecessary or impossible. The callback of a
+ * watch must not call this function. */
+uint64_t cake__from_watch_fingerprint(const cake__from_watch_t *watch);
 
 /* ---- watch_calls.c ----------------------------------------------------------------------------------------------- */
 

@@ -1,6 +1,7 @@
 /* maintenance.c connects the feeds and relays of a store (feed.h) to its timer, its plan and its peers. */
 #include "store/documents/keyspace.h"
 #include "store/watching/feed.h"
+#include "store/watching/shard_watch.h"
 #include "store/watching/watch.h"
 #include "store/watching/watch_from.h"
 #include "store/wire/wire.h"
@@ -18,6 +19,10 @@ static void sweep_later(cake_store_t *store)
 /* Returns whether the sender must be told to close its relay. */
 static bool take_signal(cake_store_t *store, uint16_t sender, unsigned kind, uint64_t feed_id, unsigned shard)
 {
+    if (kind == CAKE__SIGNAL_KEEP) {
+        cake__relays_renew(store, feed_id);
+        return false;
+    }
     if (kind == CAKE__SIGNAL_RING && cake__feeds_ring(store, sender, feed_id, shard))
         return false;
     if (kind == CAKE__SIGNAL_RING && sender != store->node->id)
@@ -61,7 +66,7 @@ void cake__handle_signal(cake_rpc_call_t *call, void *arg)
     const unsigned kind = cake__get_u8(&reader);
     const uint64_t feed_id = cake__get_u64(&reader);
     const unsigned shard = (unsigned)cake__min_u64(cake__get_varint(&reader), CAKE__ALL_SHARDS);
-    if (err == 0 && (!cake__reader_done(&reader) || kind > CAKE__SIGNAL_CLOSE))
+    if (err == 0 && (!cake__reader_done(&reader) || kind > CAKE__SIGNAL_KEEP))
         err = CAKE_EPARSE;
     if (err == 0 && take_signal(store, hail.node_id, kind, feed_id, shard))
         cake__watch_signal(store, hail.node_id, CAKE__SIGNAL_CLOSE, feed_id, shard);
@@ -75,6 +80,7 @@ static void sweep(void *arg)
 {
     cake_store_t *store = arg;
     cake__relays_sweep(store);
+    cake__shard_watches_review(store);
     if (store->watching->known == store->sharded)
         return;
     for (const cake__sharded_t *keyspace = store->sharded; keyspace != NULL; keyspace = keyspace->next) {
@@ -93,7 +99,8 @@ static void tick(void *arg)
     cake_store_t *store = arg;
     sweep(store);
     cake__feeds_tick(store);
-    if (!cake__list_is_empty(&store->watching->feeds) || !cake__list_is_empty(&store->watching->relays))
+    cake__shard_watches_tick(store);
+    if (!cake__list_is_empty(&store->watching->by_shard) || !cake__list_is_empty(&store->watching->feeds) || !cake__list_is_empty(&store->watching->relays))
         cake__watching_keep_up(store);
 }
 
@@ -116,6 +123,7 @@ void cake__watching_init(cake_store_t *store)
     cake__list_init(&watching->feeds);
     cake__list_init(&watching->relays);
     cake__list_init(&watching->waiters);
+    cake__list_init(&watching->by_shard);
     cake__map_init(&watching->relays_by_key, store->alloc);
     watching->timer = CAKE_TIMER_INIT(tick, store);
     watching->sweep = CAKE_DEFERRED_INIT(sweep, store);

@@ -14,6 +14,8 @@
 /* A position with this version lists the positions of all shards (feed.c). cake__position_take checks its keyspace, and
  * then returns CAKE_EBUSY. */
 #define CAKE__POSITION_SHARDED 3u
+/* A position with this version belongs to a watch of single shards (shard_watch.c). */
+#define CAKE__POSITION_OF_SHARD 4u
 
 typedef struct cake__read_position {
     cake__context_t seen;

@@ -26,7 +26,7 @@ typedef struct {
     uint64_t expires_ns;
     uint64_t ring_ns; /* The relay may ring from this time on. The time is 0 unless the feed knows of changes. */
     uint16_t origin;
-    bool omits_values;
+    bool omits_values, sends_fingerprints;
     cake__buf_t batch;
     cake__buf_t position; /* This is scratch space. */
     cake_deferred_t step;
@@ -77,7 +77,7 @@ static void close_relay(relay_t *relay, int refusal)
 
 static bool is_full(const relay_t *relay)
 {
-    return relay->batch.len >= relay->watch->relay.bytes || relay->batch.err != 0;
+    return relay->batch.len >= relay->watch->owner.bytes || relay->batch.err != 0;
 }
 
 static void put_position(relay_t *relay)
@@ -111,10 +111,13 @@ static void send_batch(void *arg)
     cake_env_t *env = relay->shard->store->env;
     cake__forwarded_t *request = relay->request;
     const bool has_more = relay->watch->state != CAKE__WATCH_LIVE;
+    relay->watch->owner.holds_purges = is_full(relay); /* The feed may discard such a batch. */
     cake__put_u8(&relay->batch, 0);
     cake__put_u64(&relay->batch, ++relay->token);
     cake__put_u8(&relay->batch, has_more);
     put_position(relay);
+    if (relay->sends_fingerprints)
+        cake__put_u64(&relay->batch, cake__from_watch_fingerprint(relay->watch));
     if (relay->batch.err != 0) {
         close_relay(relay, CAKE_ENOMEM);
         return;
@@ -160,14 +163,15 @@ static int open_watch(relay_t *relay, const fetch_t *fetch)
     if (err != 0)
         return err;
     cake__from_watch_t *watch = relay->watch;
-    watch->relay.step = &relay->step;
-    watch->relay.bytes = cake__min_u64(ALL_BYTES / relay->shard->keyspace->definition.shard_count, BATCH_BYTES_MAX);
-    watch->relay.never_replays = (fetch->flags & CAKE__FETCH_NEVER_REPLAYS) != 0;
+    watch->owner.step = &relay->step;
+    watch->owner.bytes = cake__min_u64(ALL_BYTES / relay->shard->keyspace->definition.shard_count, BATCH_BYTES_MAX);
+    watch->owner.never_replays = (fetch->flags & CAKE__FETCH_NEVER_REPLAYS) != 0;
+    watch->fingerprint = relay->sends_fingerprints && fetch->position.len > 0 ? fetch->since : 0;
     if (fetch->position.len == 0 && !options.only_new && fetch->since != 0) {
         watch->round.told.hlc = fetch->since;
-        watch->is_lost = !watch->relay.never_replays && may_have_purged(held, fetch->since);
+        watch->is_lost = !watch->owner.never_replays && may_have_purged(held, fetch->since);
     }
-    if (watch->relay.never_replays)
+    if (watch->owner.never_replays)
         add_change(relay, &(cake_change_t){.is_reset = true});
     return 0;
 }
@@ -186,6 +190,7 @@ static int open_relay(const cake__forwarded_t *request, const fetch_t *fetch, re
                        .token = cake__draw_u64(store->env) >> 1,
                        .origin = request->origin,
                        .omits_values = (fetch->flags & CAKE__FETCH_OMITS_VALUES) != 0,
+                       .sends_fingerprints = (fetch->flags & CAKE__FETCH_HAS_FINGERPRINT) != 0,
                        .batch.alloc = store->alloc,
                        .position.alloc = store->alloc,
                        .step = CAKE_DEFERRED_INIT(step, relay),
@@ -203,6 +208,24 @@ static int open_relay(const cake__forwarded_t *request, const fetch_t *fetch, re
     return err;
 }
 
+/* The relay reads nothing before its first fetch. */
+static void open_in_advance(cake__forwarded_t *request, const fetch_t *fetch, relay_t *relay)
+{
+    cake_store_t *store = request->shard->store;
+    if (relay == NULL) {
+        const int err = open_relay(request, fetch, &relay);
+        if (err != 0) {
+            cake__forwarded_refuse(request, err);
+            return;
+        }
+        relay->token = fetch->token;
+        relay->expires_ns = cake__deadline_ns(store->env, LEASE_MS);
+        relay->ring_ns = cake__deadline_ns(store->env, RING_AGAIN_MS);
+        relay->watch->credit = 0;
+    }
+    cake__forwarded_reply(request, &(cake__buf_t){.alloc = store->alloc});
+}
+
 void cake__serve_fetch(cake__forwarded_t *request, void *arg)
 {
     cake_store_t *store = request->shard->store;
@@ -214,6 +237,10 @@ void cake__serve_fetch(cake__forwarded_t *request, void *arg)
     fetch.position = cake__get_string(&reader, CAKE__FORWARD_BYTES_MAX);
     relay_t *relay = cake__map_get_u64(&store->watching->relays_by_key, key_of(fetch.feed_id, request->shard->index));
     int err = cake__reader_done(&reader) ? 0 : CAKE_EPARSE;
+    if (err == 0 && (fetch.flags & CAKE__FETCH_ONLY_OPENS) != 0) {
+        open_in_advance(request, &fetch, relay);
+        return;
+    }
     if (err == 0 && relay != NULL && (relay->token != fetch.token || relay->request != NULL)) {
         close_relay(relay, CAKE_EBUSY);
         relay = NULL;
@@ -226,7 +253,8 @@ void cake__serve_fetch(cake__forwarded_t *request, void *arg)
     }
     relay->request = request;
     relay->expires_ns = cake__deadline_ns(store->env, LEASE_MS);
-    relay->watch->relay.since = fetch.since;
+    relay->watch->owner.since = fetch.since;
+    relay->watch->owner.holds_purges = false;
     relay->watch->credit = is_full(relay) ? 0 : CREDIT;
     cake__from_watch_wake(relay->watch);
     store->env->ops->defer(store->env, &relay->step);
@@ -242,6 +270,15 @@ void cake__relays_expire(cake_store_t *store, uint64_t feed_id, unsigned shard)
         relay_t *relay = cake__map_get_u64(&store->watching->relays_by_key, key_of(feed_id, i));
         if (relay != NULL)
             relay->expires_ns = 0;
+    }
+}
+
+void cake__relays_renew(cake_store_t *store, uint64_t feed_id)
+{
+    for (unsigned i = 0; i < CAKE__KEYSPACE_SHARDS_MAX; i++) {
+        relay_t *relay = cake__map_get_u64(&store->watching->relays_by_key, key_of(feed_id, i));
+        if (relay != NULL && relay->expires_ns != 0)
+            relay->expires_ns = cake__deadline_ns(store->env, LEASE_MS);
     }
 }
 

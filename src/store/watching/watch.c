@@ -8,6 +8,7 @@
 #include "store/frontend.h"
 #include "store/store.h"
 #include "store/watching/feed.h"
+#include "store/watching/shard_watch.h"
 
 typedef struct {
     cake_watch_t base; /* first */
@@ -204,6 +205,7 @@ static void free_watches(cake__list_t *watches)
 
 void cake__watches_free(cake_store_t *store)
 {
+    cake__shard_watches_free(store);
     free_watches(&store->watching->all);
     for (size_t i = 0; i < CAKE__SHARD_WATCH_LISTS; i++)
         free_watches(&store->watching->of_shards[i]);

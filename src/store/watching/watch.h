@@ -8,6 +8,7 @@
 #include "store/store.h"
 
 #define CAKE__SHARD_WATCH_LISTS 256u
+#define CAKE__CREDIT_DEFAULT 1024u
 
 /* Of a store: watches that begin now. Those from a position are in their keyspace (watch_from.h). */
 typedef struct cake__watching {
@@ -17,6 +18,7 @@ typedef struct cake__watching {
 
     /* The remaining members serve the watches of sharded keyspaces (feed.h). */
     cake__list_t feeds, relays, waiters;
+    cake__list_t by_shard; /* These watches report single shards (shard_watch.h). */
     cake__map_t relays_by_key;
     const cake__sharded_t *known; /* All watches have their feeds for this list of sharded keyspaces. */
     cake__shard_listener_t listener;

@@ -3,8 +3,8 @@
 #include "store/watching/feed.h"
 #include "store/watching/from_watch.h"
 #include "store/watching/position.h"
-
-#define CREDIT_DEFAULT 1024u
+#include "store/watching/shard_watch.h"
+#include "store/watching/watch.h"
 
 /* Freed at the end of the turn: this may be called in the callback of another watch, while the list of watches is being
  * walked through. */
@@ -76,7 +76,7 @@ static int start_watch(cake__from_watch_t *watch, cake__held_t *keyspace, const 
     watch->state = CAKE__WATCH_BEHIND;
     watch->fn = fn;
     watch->arg = arg;
-    watch->credit = options->credit != 0 ? options->credit : CREDIT_DEFAULT;
+    watch->credit = options->credit != 0 ? options->credit : CAKE__CREDIT_DEFAULT;
     watch->pump = CAKE_DEFERRED_INIT(cake__from_watch_pump, watch);
     watch->timer = CAKE_TIMER_INIT(cake__from_watch_pump, watch);
     watch->behind_since_ns = watch->moved_ns = cake__now_ns(store->env);
@@ -194,7 +194,7 @@ static int grant(void *arg)
 int cake_watch_grant(cake_watch_t *base, uint64_t changes)
 {
     request_t request = {.watch = watch_of(base), .credit = changes};
-    return request.watch == NULL ? CAKE_EINVAL : cake__run_on_loop(base->env, grant, &request);
+    return request.watch == NULL ? cake__shard_watch_grant(base, changes) : cake__run_on_loop(base->env, grant, &request);
 }
 
 static int put_position(void *arg)

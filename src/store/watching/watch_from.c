@@ -5,7 +5,7 @@
  *               again
  *
  * Nothing is queued for a slow reader: later it is told the last change of each document. That leaves one gap: a
- * tombstone may be dropped before it was told. So purges wait for a watch that is behind, as long as it goes on. If a
+ * tombstone may be dropped before it was told. So purges wait for a watch that is behind, up to a limit. If a
  * tombstone was dropped all the same, the reader is told to begin anew (is_reset), and then gets all documents.
  *
  * Whether a reader has missed a delete is found out in two ways:
@@ -15,11 +15,13 @@
  *     store and its losses: if these are still the same, nothing was dropped.
  *
  * When the time of a document comes, its dot was told already. So that is queued for a watch that is behind, and told
- * between rounds; a reader who comes back to a keyspace with deadlines begins anew unless nothing was lost.
+ * between rounds; a reader who comes back to a keyspace with deadlines begins anew unless nothing was lost, or
+ * unless its fingerprint shows that all its documents still exist.
  *
  * A position is {seen, target, told} (position.h). Dots mean the same on every replica, and so do positions. */
 #include "store/watching/watch_from.h"
 
+#include "storage/storage.h"
 #include "store/documents/expiry.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"
@@ -33,8 +35,9 @@
 #include "store/watching/watch.h"
 
 #define FETCH_BYTES     (4u << 20)
-#define HOLD_MS         60000u   /* purges wait for so long after a watch has told something */
-#define HOLD_TOMBSTONES 1000000u /* and no longer once the keyspace has so many */
+#define HOLD_MS         60000u   /* A watch waits this long for its node, and purges wait at least this long for a watch. */
+#define HOLD_TOMBSTONES 1000000u /* Purges stop waiting when a keyspace has this many tombstones on this node. */
+#define UNSEEN_MAX      8192u /* A fingerprint is not compared after this many further writes. */
 #define RETRY_MS        1000u
 #define UNREAD_MS       5000u /* after that a position is given up that this node can't understand */
 #define REST_MS         1000u /* without credit for so long, a watch keeps no documents at hand */
@@ -69,6 +72,37 @@ static uint64_t losses_tag(const cake__held_t *keyspace)
     return cake__mix64(keyspace->store->actor ^ cake__mix64(keyspace->losses)) & ~UINT64_C(1);
 }
 
+/* A keyspace drop hides documents before it has removed them from the fingerprint. */
+static uint64_t live_fingerprint(const cake__held_t *keyspace)
+{
+    return cake__orswot_cleared_below(keyspace->set) != 0 ? 0 : cake_orswot_fingerprint(keyspace->set) + 1;
+}
+
+uint64_t cake__from_watch_fingerprint(const cake__from_watch_t *watch)
+{
+    cake__held_t *keyspace = watch->keyspace;
+    CAKE_ASSERT(!watch->is_telling);
+    const bool has_told_all = watch->state == CAKE__WATCH_LIVE && cake__list_is_empty(&keyspace->key_reads);
+    return has_told_all && keyspace->has_deadlines ? live_fingerprint(keyspace) : 0;
+}
+
+/* Returns whether the reader has exactly the live documents of this copy, apart from the writes that it has not seen.
+ * Any document of the reader that has expired, or was deleted or replaced, makes the fingerprints differ. */
+static bool has_same_documents(const cake__from_watch_t *watch)
+{
+    uint64_t fingerprint = live_fingerprint(watch->keyspace);
+    cake_orswot_cursor_t cursor = {{0}};
+    cake_record_t record;
+    if (watch->fingerprint == 0 || fingerprint == 0 || watch->round.has_target)
+        return false;
+    for (unsigned i = 0; i < UNSEEN_MAX; i++) {
+        if (cake__orswot_unseen(watch->keyspace->set, &watch->round.seen, &cursor, &record, 1) == 0)
+            return fingerprint == watch->fingerprint;
+        fingerprint -= record.is_tombstone ? 0 : cake__fingerprint_of(cake__id_pair(&record.id), record.dot);
+    }
+    return false;
+}
+
 /* For a resumed watch, once all that its position knows is here: whether a delete may have gone that it was not told.
  * An odd tag says that G of the target can't tell what has been dropped since. */
 static bool has_missed(const cake__from_watch_t *watch)
@@ -77,7 +111,7 @@ static bool has_missed(const cake__from_watch_t *watch)
     if (cake__round_knows_nothing(&watch->round) || (watch->tag & ~UINT64_C(1)) == losses_tag(watch->keyspace))
         return false;
     if (watch->keyspace->has_deadlines || watch->has_deadlines)
-        return true;
+        return !has_same_documents(watch);
     bool has_dropped = watch->dropped_hash != 0
                            ? watch->dropped_hash != cake__dropped_hash(now)
                            : watch->round.has_target && cake__has_dropped_since(now, &watch->round.target);
@@ -113,11 +147,11 @@ static void drop_fetched(cake__from_watch_t *watch)
 static void reset(cake__from_watch_t *watch)
 {
     const cake_change_t change = {.keyspace = watch->keyspace->name, .is_reset = true};
-    if (!watch->relay.never_replays || cake__round_knows_nothing(&watch->round)) {
+    if (!watch->owner.never_replays || cake__round_knows_nothing(&watch->round)) {
         cake__context_free(&watch->round.seen);
         cake__context_init(&watch->round.seen, watch->keyspace->store->alloc);
         end_round(watch);
-        watch->round.told.hlc = watch->relay.never_replays ? watch->relay.since : 0;
+        watch->round.told.hlc = watch->owner.never_replays ? watch->owner.since : 0;
     }
     cake__buf_free(&watch->given);
     cake__buf_clear(&watch->expired);
@@ -133,7 +167,7 @@ static int on_row(void *arg, const cake_row_t *row)
 {
     cake__from_watch_t *watch = arg;
     cake__fetched_t *fetched = &watch->rows[watch->row_count];
-    if (watch->row_count > 0 && watch->bytes.len > (watch->relay.step != NULL ? watch->relay.bytes : FETCH_BYTES)) {
+    if (watch->row_count > 0 && watch->bytes.len > (watch->owner.step != NULL ? watch->owner.bytes : FETCH_BYTES)) {
         watch->is_fetch_cut = true;
         return CAKE_EBUSY;
     }
@@ -294,7 +328,7 @@ static bool is_ahead_for_good(cake__from_watch_t *watch)
     cake_env_t *env = watch->keyspace->store->env;
     bool catches_up = watch->keyspace->wants != NULL || watch->keyspace->pull != NULL;
     uint64_t hold_ms =
-        (watch->state == CAKE__WATCH_UNREAD && !catches_up) || watch->relay.never_replays ? UNREAD_MS : HOLD_MS;
+        (watch->state == CAKE__WATCH_UNREAD && !catches_up) || watch->owner.never_replays ? UNREAD_MS : HOLD_MS;
     uint64_t until_ns = watch->behind_since_ns + hold_ms * CAKE_NS_PER_MS;
     if (watch->state != CAKE__WATCH_UNREAD && !is_ahead(watch))
         return false;
@@ -346,10 +380,9 @@ static int end_resuming(cake__from_watch_t *watch)
     return 0;
 }
 
-/* Begins the next round, once the last one is told. CAKE_ENOMEM: try again later. */
-static int begin_round(cake__from_watch_t *watch)
+/* Resets the watch if it has missed a delete, and ends its resumption if possible. Returns 0 or CAKE_ENOMEM. */
+static int check_position(cake__from_watch_t *watch)
 {
-    const cake__context_t *now = cake__keyspace_context(watch->keyspace);
     int err = watch->state == CAKE__WATCH_UNREAD ? cake__from_watch_read_given(watch) : 0;
     if (err == CAKE_ENOMEM)
         return err;
@@ -357,9 +390,15 @@ static int begin_round(cake__from_watch_t *watch)
     if (watch->is_lost || is_ahead_for_good(watch) ||
         (watch->state == CAKE__WATCH_RESUMED && !is_ahead(watch) && has_missed(watch)))
         reset(watch);
-    if (watch->is_stopped || watch->state == CAKE__WATCH_UNREAD || is_ahead(watch))
-        return 0;
-    if (watch->state == CAKE__WATCH_RESUMED && (err = end_resuming(watch)) != 0)
+    return watch->is_stopped || watch->state != CAKE__WATCH_RESUMED || is_ahead(watch) ? 0 : end_resuming(watch);
+}
+
+/* Begins the next round, once the last one is told. CAKE_ENOMEM: try again later. */
+static int begin_round(cake__from_watch_t *watch)
+{
+    const cake__context_t *now = cake__keyspace_context(watch->keyspace);
+    int err = check_position(watch);
+    if (err != 0 || watch->is_stopped || watch->state <= CAKE__WATCH_RESUMED)
         return err;
     if (watch->round.is_gathered && !watch->round.is_cut) {
         err = cake__context_join(&watch->round.seen, &watch->round.target.context);
@@ -387,7 +426,7 @@ static void rest(cake__from_watch_t *watch)
         return;
     }
     drop_fetched(watch);
-    if (watch->relay.step != NULL && watch->round.at < watch->round.count) { /* All shards may be lagging together. */
+    if (watch->owner.step != NULL && watch->round.at < watch->round.count) { /* All shards may be lagging together. */
         watch->round.is_gathered = false;
         watch->round.count = watch->round.at = 0;
         cake__round_rest(&watch->round, watch->keyspace->store->alloc);
@@ -404,6 +443,12 @@ static bool awaits_purge(const cake__from_watch_t *watch)
     return erases > 0;
 }
 
+static void take_credit(cake__from_watch_t *watch)
+{
+    if (watch->owner.credit != NULL && !watch->is_stopped)
+        watch->credit = watch->owner.credit(watch->arg);
+}
+
 void cake__from_watch_pump(void *arg)
 {
     cake__from_watch_t *watch = arg;
@@ -416,7 +461,7 @@ void cake__from_watch_pump(void *arg)
     }
     if (store->state != CAKE__STORE_RUNNING)
         return;
-    if (watch->keyspace->is_unlisted && cake__from_watch_follow_shards(watch) != 0) {
+    if (watch->keyspace->is_unlisted && watch->owner.step == NULL && cake__from_watch_follow_shards(watch) != 0) {
         try_again_later(watch);
         return;
     }
@@ -426,8 +471,13 @@ void cake__from_watch_pump(void *arg)
         cake__timer_arm_ms(store->env, &watch->timer, RETRY_MS);
         return;
     }
-    if (watch->relay.step != NULL)
-        store->env->ops->defer(store->env, watch->relay.step);
+    if (watch->owner.step != NULL)
+        store->env->ops->defer(store->env, watch->owner.step);
+    take_credit(watch);
+    /* A shard that waits for its turn must queue the expiries meanwhile, which only a resumed watch can do. */
+    if (watch->owner.step != NULL && watch->credit == 0 && watch->state <= CAKE__WATCH_RESUMED &&
+        check_position(watch) != 0)
+        try_again_later(watch);
     if (watch->fetch_count > 0)
         tell_rows(watch);
     for (int turn = 0; turn < 2 && !watch->is_stopped && watch->state != CAKE__WATCH_LIVE; turn++) {
@@ -453,7 +503,7 @@ static void fall_behind(cake__from_watch_t *watch)
 {
     cake_store_t *store = watch->keyspace->store;
     watch->state = CAKE__WATCH_BEHIND;
-    if (watch->relay.step != NULL)
+    if (watch->owner.step != NULL)
         watch->credit = 0;
     watch->behind_since_ns = watch->moved_ns = cake__now_ns(store->env);
     cake__context_init(&watch->round.seen, store->alloc);
@@ -515,11 +565,11 @@ static bool note_losses(cake__held_t *keyspace)
 static bool takes_commit(const cake__from_watch_t *watch, const cake__staged_t *const *puts, size_t count)
 {
     size_t bytes = 0;
-    for (size_t i = 0; watch->relay.step != NULL && i < count; i++) {
+    for (size_t i = 0; watch->owner.step != NULL && watch->owner.credit == NULL && i < count; i++) {
         const cake__value_t *value = puts[i]->tag;
         bytes += value->key.len + value->value.len;
     }
-    return count <= watch->credit && bytes <= watch->relay.bytes;
+    return count <= watch->credit && bytes <= watch->owner.bytes;
 }
 
 void cake__watches_commit(cake__held_t *keyspace)
@@ -540,6 +590,7 @@ void cake__watches_commit(cake__held_t *keyspace)
     CAKE_LIST_FOR_EACH_SAFE(link, &keyspace->watches)
     {
         cake__from_watch_t *watch = CAKE_CONTAINER_OF(link, cake__from_watch_t, link);
+        take_credit(watch);
         if (watch->state == CAKE__WATCH_LIVE && (told == NULL || !takes_commit(watch, told, count) || is_killing))
             fall_behind(watch);
         else if (watch->state == CAKE__WATCH_LIVE)
@@ -583,6 +634,7 @@ void cake__watches_expire(cake__held_t *keyspace, const cake_change_t *change)
     {
         cake__from_watch_t *watch = CAKE_CONTAINER_OF(link, cake__from_watch_t, link);
         watch->is_next = false;
+        take_credit(watch);
         if (watch->state == CAKE__WATCH_LIVE && watch->credit > 0 && !watch->is_stopped) {
             watch->credit--;
             tell(watch, change);
@@ -616,16 +668,36 @@ void cake__watches_wake(cake__held_t *keyspace)
     cake__from_watch_wake(CAKE_CONTAINER_OF(link, cake__from_watch_t, link));
 }
 
+/* Returns whether the keyspace, with all its shards on this node, has fewer tombstones than the limit. */
+static bool has_fewer_tombstones(const cake__held_t *keyspace, uint64_t limit)
+{
+    const cake__sharded_t *sharded = keyspace->shard == NULL ? NULL : keyspace->shard->keyspace;
+    uint64_t count = cake_orswot_tombstones(keyspace->set);
+    if (sharded == NULL || count < limit / sharded->definition.shard_count)
+        return count < limit;
+    count = 0;
+    for (unsigned i = 0; i < sharded->definition.shard_count; i++)
+        count += cake_orswot_tombstones(sharded->shards[i].held->set);
+    return count < limit;
+}
+
+/* A watch that has stalled must not cause the shortage for which the store removes a replica that is down. */
 bool cake__watches_hold(const cake__held_t *keyspace)
 {
-    uint64_t now_ns = cake__now_ns(keyspace->store->env);
+    const cake_store_t *store = keyspace->store;
+    uint64_t now_ns = cake__now_ns(store->env);
+    bool has_stalled = false;
     CAKE_LIST_FOR_EACH(link, &keyspace->watches)
     {
         const cake__from_watch_t *watch = CAKE_CONTAINER_OF(link, cake__from_watch_t, link);
-        if (watch->state != CAKE__WATCH_LIVE && now_ns - watch->moved_ns < HOLD_MS * CAKE_NS_PER_MS)
-            return cake_orswot_tombstones(keyspace->set) < HOLD_TOMBSTONES;
+        if (watch->feed != NULL || (watch->state == CAKE__WATCH_LIVE && !watch->owner.holds_purges))
+            continue;
+        if (now_ns - watch->moved_ns < HOLD_MS * CAKE_NS_PER_MS)
+            return has_fewer_tombstones(keyspace, HOLD_TOMBSTONES);
+        has_stalled |= !watch->is_lost;
     }
-    return false;
+    return has_stalled && !cake__memory_has_tombstones(store->storage, CAKE__MANY_TOMBSTONES_PERCENT) &&
+           has_fewer_tombstones(keyspace, cake__min_u64(HOLD_TOMBSTONES, store->options.max_tombstones / 2));
 }
 
 void cake__keyspace_watches_free(cake__held_t *keyspace)

@@ -495,8 +495,8 @@ static void a_long_round_comes_in_parts_and_holds_up_nobody(void **state)
     cluster_close(&cluster);
 }
 
-/* A tombstone waits for a reader that is behind, but not for ever. */
-static void a_reader_without_credit_holds_purges_up_for_a_minute(void **state)
+/* A tombstone waits for a reader that has stalled, but only while the keyspace has room. */
+static void a_reader_without_credit_holds_purges_up_to_a_limit(void **state)
 {
     (void)state;
     cluster_t cluster = {0};
@@ -507,8 +507,9 @@ static void a_reader_without_credit_holds_purges_up_for_a_minute(void **state)
     open_watch(&cluster, 1, &reader, 10);
     run_for_ms(&cluster, 10);
     delete_key(&cluster, 1, 2);
-    run_for_ms(&cluster, 40000);
+    run_for_ms(&cluster, 200000);
     assert_false(has_no_tombstones(&cluster));
+    cluster.members[1].store->options.max_tombstones = 2;
     cluster_wait(&cluster, has_no_tombstones, 40000);
     assert_int_equal(cake_watch_grant(reader.watch, 100), 0);
     run_for_ms(&cluster, 10);
@@ -781,7 +782,7 @@ int main(void)
         cmocka_unit_test(a_reader_that_missed_deletes_for_good_begins_anew),
         cmocka_unit_test(a_reader_that_was_told_of_a_delete_goes_on_when_the_tombstone_is_gone),
         cmocka_unit_test(a_long_round_comes_in_parts_and_holds_up_nobody),
-        cmocka_unit_test(a_reader_without_credit_holds_purges_up_for_a_minute),
+        cmocka_unit_test(a_reader_without_credit_holds_purges_up_to_a_limit),
         cmocka_unit_test(a_reader_that_leaves_after_a_loss_begins_anew),
         cmocka_unit_test(a_reader_hears_of_a_delete_though_its_writer_has_retired),
         cmocka_unit_test(a_reader_goes_on_if_nothing_was_deleted_though_writers_have_retired),

@@ -61,6 +61,8 @@ typedef struct listing {
     bool scans_records;               /* Keys of the application may be among those records. */
     bool has_own_keys;                /* A sample has found such a key. */
     bool is_export;                   /* The listings of the types follow, so no element may appear here too. */
+    uint32_t *shards;                 /* If this array is set, all pages read the local copies of these shards. */
+    size_t shard_count;
     char why[CAKE_STORE_MESSAGE_MAX]; /* This text names the shard that has failed, or is empty. */
 } listing_t;
 
@@ -80,6 +82,7 @@ static void listing_free(void *arg)
         cake_store_quorum_scan_end(listing->scanning->options.store);
         http_leave(listing->scanning);
     }
+    free(listing->shards);
     text_free(&listing->prefix);
     text_free(&listing->page);
     text_free(&listing->coming);
@@ -124,6 +127,9 @@ static int end_line_of(listing_t *listing, cake_slice_t name)
 static int scan_keyspace(listing_t *listing, const cake_scan_t *range, cake_doc_fn fn, void *arg)
 {
     const request_t *request = listing->request;
+    if (listing->shards != NULL)
+        return cake_store_scan_local(request->http->options.store, request->keyspace, listing->shards,
+                                     listing->shard_count, range, fn, arg);
     return cake_store_scan_explained(request->http->options.store, request->keyspace, range, fn, arg, listing->why,
                                      sizeof(listing->why));
 }
@@ -442,14 +448,35 @@ static int begin_quorum_scan(request_t *request)
     return err == CAKE_ECANCELED ? CAKE_ECLOSED : err;
 }
 
+static int choose_local_shards(listing_t *listing)
+{
+    cake_shard_map_t *map;
+    const int err = cake_store_shard_map(listing->request->http->options.store, listing->request->keyspace, &map);
+    if (err != 0)
+        return err;
+    listing->shards = calloc(map->shard_count, sizeof(*listing->shards));
+    for (uint32_t i = 0; listing->shards != NULL && i < map->shard_count; i++) {
+        if (map->shards[i]->is_local)
+            listing->shards[listing->shard_count++] = i;
+    }
+    cake_shard_map_free(map);
+    return listing->shards != NULL ? 0 : CAKE_ENOMEM;
+}
+
 /* Returns 0 when the first page may be made, WAITS or an error. */
 static int prepare(listing_t *listing)
 {
     request_t *request = listing->request;
     if (request->has_level && request->level != CAKE_NONE && request->level != CAKE_QUORUM)
         request_refuse(request, 400, "invalid_argument", "the consistency of a listing must be none or quorum");
+    const bool is_local = request_query_flag(request, "local");
+    const bool is_sharded = cake_store_shard_count(request->http->options.store, request->keyspace) > 0;
+    if (is_local && is_sharded && request->has_level && request->level != CAKE_NONE)
+        request_refuse(request, 400, "invalid_argument", "local=1 reads only this node's shards; omit consistency");
     if (request->refusal != 0)
         return CAKE_EINVAL;
+    if (is_local && is_sharded)
+        return listing->shards != NULL ? 0 : choose_local_shards(listing);
     if (listing->is_prepared || !request->has_level || request->level == CAKE_NONE)
         return 0;
     const int err = request_call_apart(request, BLOCKING_READ, begin_quorum_scan);

@@ -6,7 +6,10 @@
  * Who watches from now on hears of each change: a client that reads too slowly fills its text up to WATCHER_BYTES, is
  * told that events were lost, and is cut. The id of each event is its position: who comes back with one is told what it
  * missed, and no faster than it reads. The position of a keyspace with many shards is long, so such a stream has an ID
- * only with a reset, and once a second. */
+ * only with a reset, and once a second.
+ *
+ * A stream by shard has no IDs, because a browser would resume from the position of only one shard. Each of its events
+ * has the position of its shard instead, as the shard's number, a colon and base64. */
 #include "server/http/request.h"
 
 #include "common/lines.h"
@@ -20,6 +23,7 @@
 
 #define WATCHER_BYTES (2u << 20) /* of what waits when an event comes, and of one event */
 #define FEW_SHARDS    16u        /* Up to this many shards, every event has an ID. */
+#define SHARDS_MAX    1024u
 #define GREETING      ": datacake\n\n"
 #define KEEP_ALIVE_TICKS                                                                                               \
     5u /* seconds without a byte until a comment is sent, which finds out whether the client lives */
@@ -270,11 +274,31 @@ static void name_it(json_t *body, const cake_change_t *change, const cake_typed_
         json_object_set_new(body, names->name, bytes_to_json(typed->name.data, typed->name.len));
 }
 
-static void write_change(text_t *out, const cake_change_t *change, const cake_typed_change_t *typed, bool has_value)
+/* event is NULL unless the stream is by shard. */
+static json_t *begin_body(const char *keyspace, const cake_shard_event_t *event)
+{
+    json_t *body = json_pack("{s:s}", "keyspace", keyspace);
+    if (event == NULL)
+        return body;
+    text_t position = TEXT_INIT(0);
+    text_printf(&position, "%u:", (unsigned)event->shard);
+    base64_encode(&position, event->position.data, event->position.len);
+    const bool is_whole =
+        !position.failed && json_object_set_new(body, "shard", json_integer(event->shard)) == 0 &&
+        (event->position.len == 0 || json_object_set_new(body, "position", json_string(position.data)) == 0);
+    text_free(&position);
+    if (is_whole)
+        return body;
+    json_decref(body);
+    return NULL;
+}
+
+static void write_change(text_t *out, const cake_change_t *change, const cake_shard_event_t *event,
+                         const cake_typed_change_t *typed, bool has_value)
 {
     char stamp[CAKE_HLC_TEXT_MAX], score[SCORE_TEXT_MAX];
     uint64_t expires_ms = typed != NULL && typed->ends_ms != 0 ? typed->ends_ms : change->expires_ms;
-    json_t *body = json_pack("{s:s}", "keyspace", change->keyspace);
+    json_t *body = begin_body(change->keyspace, event);
     if (!change->is_reset) {
         name_it(body, change, typed);
         cake_hlc_format(change->timestamp, stamp, sizeof(stamp));
@@ -323,9 +347,8 @@ static bool is_id_due(watcher_t *watcher)
 }
 
 /* On the node's loop. */
-static void document_changed(void *arg, const cake_change_t *change)
+static void send_change(watcher_t *watcher, const cake_change_t *change, const cake_shard_event_t *event)
 {
-    watcher_t *watcher = arg;
     if (is_ending(watcher))
         return; /* its client may stay for long; values take time to write */
     text_t data = TEXT_INIT(WATCHER_BYTES), id = TEXT_INIT(0);
@@ -341,16 +364,42 @@ static void document_changed(void *arg, const cake_change_t *change)
     bool is_put = is_of_whole ? !typed->is_cleared : !change->is_delete && !change->is_reset;
     bool has_value = watcher->has_values && is_put && !is_of_whole && (typed == NULL || !typed->is_added) &&
                      change->value.len < WATCHER_BYTES;
-    write_change(&data, change, typed, has_value);
+    write_change(&data, change, event, typed, has_value);
     if (data.failed && has_value) /* too long with it: it is there to be read */
-        write_change(&data, change, typed, false);
-    if (!watcher->has_long_positions || change->is_reset || is_id_due(watcher))
+        write_change(&data, change, event, typed, false);
+    if (event == NULL && (!watcher->has_long_positions || change->is_reset || is_id_due(watcher)))
         put_id(watcher, &id);
     const char *name = is_put ? "put" : change->is_reset ? "reset" : "delete";
-    if (append_event(watcher, name, &id, &data) && watcher->is_paced)
+    if (append_event(watcher, name, event == NULL ? &id : NULL, &data) && watcher->is_paced)
         cake_watch_grant(watcher->source, 1);
     text_free(&data);
     text_free(&id);
+}
+
+static void document_changed(void *arg, const cake_change_t *change)
+{
+    send_change(arg, change, NULL);
+}
+
+static void on_shard_event(void *arg, const cake_shard_event_t *event)
+{
+    static const char *const names[] = {[CAKE_WATCH_RESET] = "reset",
+                                        [CAKE_WATCH_GAINED] = "shard_gained",
+                                        [CAKE_WATCH_CAUGHT_UP] = "caught_up",
+                                        [CAKE_WATCH_PROGRESS] = "progress",
+                                        [CAKE_WATCH_LOST] = "shard_lost"};
+    watcher_t *watcher = arg;
+    if (event->kind == CAKE_WATCH_CHANGE) {
+        send_change(watcher, event->change, event);
+        return;
+    }
+    text_t data = TEXT_INIT(0);
+    json_t *body = begin_body(watcher->keyspace, event);
+    text_json(&data, body);
+    json_decref(body);
+    if (append_event(watcher, names[event->kind], NULL, &data))
+        cake_watch_grant(watcher->source, 1);
+    text_free(&data);
 }
 
 /* An id without an event, by which a client comes back that has heard of no change yet. Those that were told meanwhile
@@ -385,6 +434,53 @@ static int take_position(const char *id, text_t *position)
     return err;
 }
 
+/* Decodes a list of positions, which commas separate. The slices point into *bytes. */
+static int take_shard_positions(const char *list, text_t *bytes, cake_slice_t positions[SHARDS_MAX], size_t *count)
+{
+    size_t len = strlen(list);
+    char *plain = calloc(len + 1, 1);
+    int err = plain == NULL ? CAKE_ENOMEM : percent_decode(list, len, plain, len, &len);
+    for (size_t at = 0; err == 0 && at < len; at++) {
+        const size_t colon = at + strspn(plain + at, "0123456789"), before = bytes->len;
+        if (plain[colon] != ':' || *count == SHARDS_MAX) {
+            err = CAKE_EPARSE;
+            break;
+        }
+        at = colon + strcspn(plain + colon, ",");
+        err = base64_decode(bytes, plain + colon + 1, at - colon - 1);
+        positions[(*count)++] = (cake_slice_t){NULL, bytes->len - before};
+    }
+    free(plain);
+    for (size_t i = 0, at = 0; err == 0 && bytes->len > 0 && i < *count; at += positions[i++].len)
+        positions[i].data = bytes->data + at;
+    return err == 0 && bytes->failed ? CAKE_ENOMEM : err;
+}
+
+static int open_shard_watch(request_t *request)
+{
+    watcher_t *watcher = request->own;
+    const char *after = request_query(request, "after");
+    cake_slice_t positions[SHARDS_MAX];
+    text_t bytes = TEXT_INIT(0);
+    cake_shard_watch_options_t options = CAKE_SHARD_WATCH_OPTIONS_INIT;
+    options.keyspace = request->keyspace;
+    options.positions = positions;
+    options.credit = 1;
+    options.only_local = request_query_flag(request, "local");
+    options.only_new = after == NULL;
+    watcher->is_paced = true;
+    watcher->has_types = cake_types_allowed(request->http->options.store, request->keyspace) != CAKE_ECONFLICT;
+    int err = after == NULL ? 0 : take_shard_positions(after, &bytes, positions, &options.position_count);
+    if (err == 0)
+        err =
+            cake_store_watch_shards(request->http->options.store, &options, on_shard_event, watcher, &watcher->source);
+    text_free(&bytes);
+    pthread_mutex_lock(&request->http->lock);
+    watcher->watch = watcher->source;
+    pthread_mutex_unlock(&request->http->lock);
+    return err;
+}
+
 static int open_watch(request_t *request)
 {
     watcher_t *watcher = request->own;
@@ -414,15 +510,19 @@ static int open_watch(request_t *request)
 httpd_next_t watch_keyspace(request_t *request)
 {
     const bool has_values = request_query_flag(request, "values");
+    const bool is_local = request_query_flag(request, "local");
+    const bool is_by_shard = request_query_flag(request, "by_shard") || is_local;
     if (request->own == NULL && request->refusal == 0)
         request->own = watcher_new(request, false, has_values);
     watcher_t *watcher = request->own;
     if (watcher == NULL)
         return request_error(request, 0, NULL);
-    const int err = request_call(request, BLOCKING_SCAN, open_watch);
+    const int err = request_call(request, BLOCKING_SCAN, is_by_shard ? open_shard_watch : open_watch);
     request->free_own = err == REQUEST_WAITS ? watcher_free : NULL;
     if (err == REQUEST_WAITS)
         return HTTPD_GO_ON;
+    if (err == 0 && watcher->is_paced)
+        httpd_allow_slow_reader(request->connection);
     if (err == 0)
         return request_stream(request, "text/event-stream", read_watcher, watcher, watcher_free);
     watcher_free(watcher);

@@ -1,0 +1,296 @@
+/* Tests of the watches of single shards, of slow readers, of local scans and of the map of shards. */
+#include "cluster/sharded_test.h"
+
+#include <stdlib.h>
+
+#define KEYS   80
+#define SHARDS 20
+#define HOUR   3600000
+
+/* An indexer has a copy of its shards. A document's value is its version, and 0 stands for no document. */
+typedef struct {
+    cake_watch_t *watch;
+    struct {
+        uint8_t position[256];
+        size_t len;
+        bool is_caught_up;
+        int versions[KEYS];
+    } shards[SHARDS];
+    int events[CAKE_WATCH_LOST + 1], total;
+    bool only_local, only_new;
+} indexer_t;
+
+static void on_event(void *arg, const cake_shard_event_t *event)
+{
+    indexer_t *indexer = arg;
+    assert_in_range(event->shard, 0, SHARDS - 1);
+    __typeof__(indexer->shards[0]) *shard = &indexer->shards[event->shard];
+    if (indexer->only_local)
+        assert_int_equal(shard->len == 0, event->kind == CAKE_WATCH_GAINED);
+    assert_int_equal(event->position.len == 0, event->kind == CAKE_WATCH_LOST);
+    if (event->kind == CAKE_WATCH_RESET || event->kind == CAKE_WATCH_LOST)
+        memset(shard, 0, sizeof *shard);
+    if (event->kind == CAKE_WATCH_CHANGE) {
+        const cake_change_t *change = event->change;
+        assert_string_equal(change->keyspace, "ks");
+        shard->versions[*(const uint8_t *)change->key.data] =
+            change->is_delete ? 0 : *(const uint8_t *)change->value.data;
+    }
+    assert_false(shard->is_caught_up && event->kind == CAKE_WATCH_CAUGHT_UP);
+    shard->is_caught_up |= event->kind == CAKE_WATCH_CAUGHT_UP;
+    assert_in_range(event->position.len, 0, sizeof shard->position);
+    memcpy(shard->position, event->position.data, shard->len = event->position.len);
+    indexer->events[event->kind]++;
+    indexer->total++;
+}
+
+static void follow(voting_t *voting, int id, indexer_t *indexer, uint64_t credit)
+{
+    cake_slice_t positions[SHARDS];
+    cake_shard_watch_options_t options = {
+        sizeof options, "ks", positions, 0, credit, indexer->only_local, indexer->only_new};
+    for (int i = 0; i < SHARDS; i++) {
+        indexer->shards[i].is_caught_up = false;
+        if (indexer->shards[i].len > 0)
+            positions[options.position_count++] = cake__slice(indexer->shards[i].position, indexer->shards[i].len);
+    }
+    memset(indexer->events, 0, sizeof indexer->events);
+    indexer->total = 0;
+    assert_int_equal(cake_store_watch_shards(store_at(voting, id), &options, on_event, indexer, &indexer->watch), 0);
+    pass_ms(voting, 2500);
+}
+
+static void write_key(voting_t *voting, uint8_t key, uint8_t version, uint64_t ttl_ms)
+{
+    const cake_write_options_t options = {.size = sizeof options, .level = CAKE_QUORUM};
+    const cake_edit_t edit = {cake_key_bytes(&key, 1), &version, 1, version == 0, .ttl_ms = ttl_ms};
+    assert_int_equal(cake_store_write(store_at(voting, 1), "ks", &edit, 1, &options, NULL), 0);
+}
+
+static void write_all(voting_t *voting, uint8_t version, uint64_t ttl_ms)
+{
+    for (uint8_t key = 0; key < KEYS; key++)
+        write_key(voting, key, version, ttl_ms);
+    pass_ms(voting, 1500);
+}
+
+static uint32_t shard_of(voting_t *voting, uint8_t key)
+{
+    uint32_t shard;
+    assert_int_equal(cake_store_shard_of(store_at(voting, 1), "ks", cake_key_bytes(&key, 1), &shard), 0);
+    return shard;
+}
+
+/* Checks that the indexer on this node has exactly the documents of its shards. Returns the number of those shards. */
+static int assert_current(voting_t *voting, int id, const indexer_t *indexer)
+{
+    cake_shard_map_t *map;
+    int count = 0;
+    assert_int_equal(cake_store_shard_map(store_at(voting, id), "ks", &map), 0);
+    for (uint32_t i = 0; i < SHARDS; i++) {
+        const bool is_covered = i < map->shard_count && (!indexer->only_local || map->shards[i]->is_local);
+        assert_int_equal(indexer->shards[i].is_caught_up, is_covered);
+        count += is_covered;
+        for (uint8_t key = 0; key < KEYS; key++) {
+            cake_doc_t *doc = NULL;
+            if (is_covered && shard_of(voting, key) == i)
+                (void)cake_store_get(store_at(voting, id), "ks", cake_key_bytes(&key, 1), &doc);
+            assert_int_equal(indexer->shards[i].versions[key],
+                             doc == NULL ? 0 : *(const uint8_t *)cake_doc_value(doc).data);
+            cake_doc_free(doc);
+        }
+    }
+    cake_shard_map_free(map);
+    return count;
+}
+
+static void only_the_shard_with_a_missed_delete_starts_over(void **state)
+{
+    voting_t voting = {0};
+    indexer_t indexer = {0}, late = {.only_new = true};
+    sharded_open(&voting, 3, SHARDS, 2, NULL);
+    write_all(&voting, 1, 0);
+    follow(&voting, 1, &indexer, 7);
+    assert_int_equal(indexer.total, 7);
+    cake_watch_stop(indexer.watch);
+    follow(&voting, 3, &indexer, 1000);
+    assert_current(&voting, 3, &indexer);
+    cake_watch_stop(indexer.watch);
+    write_key(&voting, 0, 0, 0);
+    pass_ms(&voting, 30000);
+    follow(&voting, 2, &indexer, 1000);
+    assert_current(&voting, 2, &indexer);
+    assert_int_equal(indexer.events[CAKE_WATCH_RESET], 1);
+    assert_in_range(indexer.events[CAKE_WATCH_CHANGE], 0, KEYS / 4);
+    follow(&voting, 2, &late, 1000);
+    write_key(&voting, 0, 2, 0);
+    pass_ms(&voting, 300);
+    assert_int_equal(late.events[CAKE_WATCH_CHANGE], 1);
+    voting_close(&voting);
+}
+
+static void a_local_watch_follows_moves_without_a_reset(void **state)
+{
+    voting_t voting = {0};
+    indexer_t staying = {.only_local = true}, absent = staying, joining = staying, whole = {0};
+    sharded_open(&voting, 3, 8, 2, NULL);
+    write_all(&voting, 1, HOUR);
+    follow(&voting, 1, &staying, 1000);
+    follow(&voting, 2, &absent, 1000);
+    follow(&voting, 3, &whole, 1000);
+    const int before = assert_current(&voting, 1, &staying), changes = staying.events[CAKE_WATCH_CHANGE];
+    cake_watch_stop(absent.watch);
+    follow(&voting, add_node(&voting), &joining, 1000);
+    await_placement(&voting);
+    assert_int_equal(assert_current(&voting, 4, &joining), joining.events[CAKE_WATCH_GAINED]);
+    assert_int_equal(before - assert_current(&voting, 1, &staying), staying.events[CAKE_WATCH_LOST]);
+    assert_int_equal(staying.events[CAKE_WATCH_CHANGE], changes);
+    crash(&voting, 2);
+    restart(&voting, 2);
+    follow(&voting, 2, &absent, 1000);
+    pass_ms(&voting, 10000);
+    assert_current(&voting, 2, &absent);
+    assert_current(&voting, 3, &whole);
+    assert_true(staying.events[CAKE_WATCH_LOST] > 0 && absent.events[CAKE_WATCH_LOST] > 0);
+    assert_int_equal(absent.events[CAKE_WATCH_CHANGE], 0);
+    assert_int_equal(staying.events[CAKE_WATCH_RESET] + whole.events[CAKE_WATCH_RESET], 0);
+    voting_close(&voting);
+}
+
+static void a_missed_expiry_resets_its_shard(void **state)
+{
+    voting_t voting = {0};
+    indexer_t indexer = {.only_local = true};
+    sharded_open(&voting, 3, 8, 3, NULL);
+    follow(&voting, 1, &indexer, 1000);
+    write_all(&voting, 1, HOUR);
+    write_key(&voting, 0, 2, 5000);
+    pass_ms(&voting, 2000);
+    cake_watch_stop(indexer.watch);
+    pass_ms(&voting, 30000);
+    follow(&voting, 2, &indexer, 1000);
+    assert_current(&voting, 2, &indexer);
+    assert_int_equal(indexer.events[CAKE_WATCH_RESET], 1);
+    voting_close(&voting);
+}
+
+static void a_slow_reader_is_not_reset(void **state)
+{
+    voting_t voting = {0};
+    indexer_t indexers[] = {{.only_local = false}, {.only_local = true}};
+    sharded_open(&voting, 3, SHARDS, 2, NULL);
+    write_all(&voting, 1, HOUR);
+    for (int i = 0; i < 2; i++) {
+        follow(&voting, 2, &indexers[i], 1000);
+        cake_watch_stop(indexers[i].watch);
+    }
+    for (int i = 0; i < 2; i++)
+        follow(&voting, 2, &indexers[i], 1);
+    for (uint8_t key = 0; key < KEYS; key++)
+        write_key(&voting, key, key % 3, key % 3 == 1 ? 5000 : 0);
+    pass_ms(&voting, 150000);
+    for (int i = 0; i < 2; i++) {
+        assert_int_equal(indexers[i].total, 1);
+        assert_int_equal(cake_watch_grant(indexers[i].watch, 1000), 0);
+        pass_ms(&voting, 2000);
+        assert_current(&voting, 2, &indexers[i]);
+        assert_int_equal(indexers[i].events[CAKE_WATCH_RESET], 0);
+    }
+    voting_close(&voting);
+}
+
+static void a_node_that_is_cut_off_has_not_caught_up(void **state)
+{
+    voting_t voting = {0};
+    indexer_t indexer = {.only_local = true};
+    sharded_open(&voting, 3, 2, 3, NULL);
+    for (uint32_t id = 1; id <= 2; id++)
+        cake__world_cut_both(voting.cluster.world, id, 3, true);
+    pass_ms(&voting, 7000);
+    follow(&voting, 3, &indexer, 1000);
+    assert_int_equal(indexer.events[CAKE_WATCH_GAINED], 2);
+    assert_int_equal(indexer.events[CAKE_WATCH_CAUGHT_UP], 0);
+    cake_shard_map_t *map;
+    pass_ms(&voting, 20000);
+    assert_int_equal(cake_store_shard_map(store_at(&voting, 2), "ks", &map), 0);
+    assert_int_equal(map->shards[1]->live_count, 2);
+    assert_memory_equal(map->shards[1]->node_ids, ((uint16_t[]){2, 1, 3}), 3 * sizeof(uint16_t));
+    cake_shard_map_free(map);
+    voting_close(&voting);
+}
+
+static void an_unsharded_keyspace_is_one_local_shard(void **state)
+{
+    voting_t voting = {0};
+    indexer_t local = {.only_local = true}, whole = {0};
+    voting_begin(&voting, 3, NULL);
+    follow(&voting, 2, &local, 1000);
+    follow(&voting, 2, &whole, 1000);
+    write_all(&voting, 1, 0);
+    assert_int_equal(assert_current(&voting, 2, &local) + assert_current(&voting, 2, &whole), 2);
+
+    cake_watch_t *watch;
+    cake_slice_t positions[2] = {{whole.shards[0].position, whole.shards[0].len}};
+    cake_shard_watch_options_t options = {sizeof options, "ks", positions, 2, 0, false, false};
+    positions[1] = positions[0];
+    assert_int_equal(cake_store_watch_shards(store_at(&voting, 1), &options, on_event, NULL, &watch), CAKE_EINVAL);
+    options.position_count = 1;
+    positions[0].len--;
+    assert_int_equal(cake_store_watch_shards(store_at(&voting, 1), &options, on_event, NULL, &watch), CAKE_EPARSE);
+
+    write_all(&voting, 0, 0);
+    pass_ms(&voting, 30000);
+    assert_int_equal(create_keyspace(&voting, "ks", 4, 2, NULL), 0);
+    write_all(&voting, 2, 0);
+    pass_ms(&voting, 3000);
+    assert_current(&voting, 2, &local);
+    assert_int_equal(assert_current(&voting, 2, &whole), 4);
+    voting_close(&voting);
+}
+
+typedef struct {
+    voting_t *voting; /* If this member is set, a node joins during the scan. */
+    int count;
+} scanned_t;
+
+static int count_doc(void *arg, const cake_doc_t *doc)
+{
+    scanned_t *scanned = arg;
+    if (scanned->count++ == 0 && scanned->voting != NULL) {
+        add_node(scanned->voting);
+        await_placement(scanned->voting);
+    }
+    return 0;
+}
+
+static void a_local_scan_fails_if_a_shard_leaves(void **state)
+{
+    static const uint8_t value[40000];
+    voting_t voting = {0};
+    scanned_t scanned = {0}, disturbed = {.voting = &voting};
+    sharded_open(&voting, 3, 8, 2, NULL);
+    cake_store_t *store = store_at(&voting, 1);
+    for (uint8_t key = 0; key < KEYS; key++)
+        assert_int_equal(cake_store_put(store, "ks", cake_key_bytes(&key, 1), value, sizeof value, CAKE_ALL), 0);
+    for (int id = 1; id <= 3; id++)
+        assert_int_equal(cake_store_scan_local(store_at(&voting, id), "ks", NULL, 0, NULL, count_doc, &scanned), 0);
+    assert_int_equal(scanned.count, 2 * KEYS);
+    assert_int_equal(cake_store_scan_local(store, "ks", &(uint32_t){8}, 1, NULL, count_doc, &scanned), CAKE_EINVAL);
+    assert_int_equal(cake_store_scan_local(store, "ks", NULL, 0, NULL, count_doc, &disturbed), CAKE_EUNAVAILABLE);
+    voting_close(&voting);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(only_the_shard_with_a_missed_delete_starts_over),
+        cmocka_unit_test(a_local_watch_follows_moves_without_a_reset),
+        cmocka_unit_test(a_missed_expiry_resets_its_shard),
+        cmocka_unit_test(a_slow_reader_is_not_reset),
+        cmocka_unit_test(a_node_that_is_cut_off_has_not_caught_up),
+        cmocka_unit_test(an_unsharded_keyspace_is_one_local_shard),
+        cmocka_unit_test(a_local_scan_fails_if_a_shard_leaves),
+    };
+    cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
