@@ -129,7 +129,7 @@ def main():
     test = Test(arguments.documents)
     with tempfile.TemporaryDirectory(prefix="datacake-search-") as directory:
         try:
-            test.run(arguments.bin.parent / "examples/example-search", pathlib.Path(directory), arguments.documents)
+            test.run(arguments.bin / "example-search", pathlib.Path(directory), arguments.documents)
         finally:
             for node in test.nodes:
                 node.kill()

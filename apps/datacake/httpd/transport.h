@@ -2,6 +2,7 @@
 #ifndef DATACAKE_APP_HTTPD_TRANSPORT_H
 #define DATACAKE_APP_HTTPD_TRANSPORT_H
 
+#include <stdbool.h>
 #include <stddef.h>
 #include <sys/types.h>
 

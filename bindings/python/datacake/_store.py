@@ -4,9 +4,10 @@ from collections.abc import ItemsView, Iterable, Iterator, MutableMapping, Mutab
 from typing import Any
 
 from . import _c, aio
+from ._shard_events import ShardRoute
 from ._values import Duration, Entry, Level, V
 from ._waiting import block, block_each
-from ._watch import Watch
+from ._watch import ShardWatch, Watch
 from .aio._store import Batch, Collection
 
 _NO_DEFAULT = object()
@@ -389,6 +390,35 @@ class Keyspace(_Mapping[V]):
         :param since: The ``position`` of an earlier watch, on any node, from which to resume.
         """
         return Watch(self._aio.watch(existing=existing, since=since))
+
+    def watch_shards(self, *, local: bool = False, existing: bool = False,
+                     since: Iterable[bytes] | None = None) -> ShardWatch[V]:
+        """Start a :class:`ShardWatch`, in which each shard has its own position and its own resets.
+
+        An unsharded keyspace counts as one local shard.
+
+        :param local: If true, the watch covers only the shards of this node, and reports gains and losses of shards.
+        :param existing: If true, the watch first reports everything that the shards already contain.
+        :param since: The latest position of each shard to resume. Any other shard starts with all its documents.
+        """
+        return ShardWatch(self._aio.watch_shards(local=local, existing=existing, since=since))
+
+    def scan_local(self, prefix: str = "", *, shards: Iterable[int] | None = None) -> Iterator[Entry[V]]:
+        """Iterate like :meth:`scan`, but only over the shards of this node.
+
+        The iteration raises an :exc:`~datacake.Error` if a shard is not on this node, or leaves meanwhile.
+
+        :param shards: The numbers of the shards. Default: the shards that this node has when the iteration starts.
+        """
+        return block_each(self._aio.scan_local(prefix, shards=shards))
+
+    def shard_of(self, key: str) -> int:
+        """Return the number of the shard that has ``key``, or 0 if the keyspace is not sharded."""
+        return self._aio.shard_of(key)
+
+    def shard_map(self) -> list[ShardRoute]:
+        """Return the nodes of each shard, indexed by the number of the shard. The call sends no message."""
+        return self._aio.shard_map()
 
     def counter(self, key: str) -> Counter:
         """Return the :class:`Counter` with this key. The counter does not have to exist."""

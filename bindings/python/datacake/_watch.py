@@ -2,6 +2,7 @@
 from typing import Generic, Self
 
 from . import aio
+from ._shard_events import ShardEvent
 from ._values import Change, Duration, MemberEvent, V
 from ._waiting import block
 from .aio._watch import E, Events
@@ -64,6 +65,14 @@ class Watch(_Events[Change[V]]):
         Pass it as ``since`` to :meth:`Keyspace.watch` on any node to resume from there.
         """
         return self._aio.position
+
+
+class ShardWatch(_Events[ShardEvent[V]]):
+    """An iterator over the events of single shards. Each event is a :class:`~datacake.ShardEvent`.
+
+    Get a watch from :meth:`Keyspace.watch_shards`. Iteration finishes when the watch or its node is closed. As a
+    context manager, the watch is closed on exit. At most 128 events are queued.
+    """
 
 
 class MemberWatch(_Events[MemberEvent]):

@@ -35,7 +35,8 @@ typedef struct {
     unsigned owed;           /* Bit N stands for the event of kind N. */
     cake__from_watch_t *source;
     cake__store_shard_t *shard; /* The source pins this shard. The member is NULL in an unsharded keyspace. */
-    cake__buf_t given;          /* The reader has this inner position. The buffer is empty once the shard is followed. */
+    /* The reader has this inner position. The buffer is empty while the part has a source. */
+    cake__buf_t given;
     uint64_t created, fingerprint; /* These members belong to the reader's state and to the given position. */
     cake__context_t awaited;       /* With is_awaiting, the part has caught up when it has reported these writes. */
     unsigned turn_changes;
@@ -180,7 +181,7 @@ static void start_over(part_t *part)
     cake__context_free(&part->awaited);
 }
 
-/* A reader with a backlog must learn of a lost shard first, so the owed events get the credit before any change. */
+/* A reader with a backlog must learn of a lost shard soon, so a source that has a turn yields to the owed events. */
 static void on_change(void *arg, const cake_change_t *given)
 {
     part_t *part = arg;

@@ -332,6 +332,7 @@ static void a_reader_that_leaves_after_a_loss_begins_anew(void **state)
     run_for_ms(&cluster, 10);
     put_key(&cluster, 1, 5);
     delete_key(&cluster, 1, 2);
+    cluster.members[1].store->options.max_tombstones = 2; /* Purges stop waiting for the stalled reader. */
     run_for_ms(&cluster, 10);
     cluster_wait(&cluster, has_no_tombstones, 300000);
     assert_true(reader.told == 5 && reader.resets == 0);

@@ -9,9 +9,10 @@ from typing import Any, Generic, NamedTuple, TypeVar, overload
 from .. import _c, errors
 from .._c import Letter, ffi, lib
 from .._runtime import Runtime
+from .._shard_events import ShardRoute
 from .._values import BYTES, Codec, Duration, Entry, Level, V
 from .._waiting import briefly, is_blocking
-from ._watch import Watch
+from ._watch import ShardWatch, Watch
 
 T = TypeVar("T")
 _PAGE_ROWS, _PAGE_BYTES = 1024, 4 << 20
@@ -226,10 +227,12 @@ class Collection(abc.ABC, Generic[V]):
         return rows[0] if rows else None
 
     def _page(self, target: tuple[Any, bytes], prefix: bytes, after: bytes, keys_only: bool,
-              limit: int) -> list[Letter]:
+              limit: int, shards: Any = None) -> list[Letter]:
         scan = ffi.new("cake_scan_t *", {"prefix": _c.borrowed(prefix), "after": _c.borrowed(after), "limit": limit,
                                          "keys_only": keys_only})
-        return self._runtime.rows(f"{self._family}_scan", *target, scan, lib.on_row, max_bytes=limit and _PAGE_BYTES)
+        function, local = ("scan", ()) if shards is None else ("scan_local", (shards, len(shards)))
+        return self._runtime.rows(f"{self._family}_{function}", *target, *local, scan, lib.on_row,
+                                  max_bytes=limit and _PAGE_BYTES)
 
 
 class Keyspace(Collection[V]):
@@ -282,6 +285,48 @@ class Keyspace(Collection[V]):
         """
         return Watch(self._runtime, _c.name(self.name), self._codec, since, existing)
 
+    def watch_shards(self, *, local: bool = False, existing: bool = False,
+                     since: Iterable[bytes] | None = None) -> ShardWatch[V]:
+        """Start a :class:`ShardWatch`, in which each shard has its own position and its own resets.
+
+        An unsharded keyspace counts as one local shard.
+
+        :param local: If true, the watch covers only the shards of this node, and reports gains and losses of shards.
+        :param existing: If true, the watch first reports everything that the shards already contain.
+        :param since: The latest position of each shard to resume. Any other shard starts with all its documents.
+        """
+        return ShardWatch(self._runtime, _c.name(self.name), self._codec, since, existing, local)
+
+    async def scan_local(self, prefix: str = "", *, shards: Iterable[int] | None = None) -> AsyncIterator[Entry[V]]:
+        """Iterate like :meth:`scan`, but only over the shards of this node.
+
+        The iteration raises an :exc:`~datacake.Error` if a shard is not on this node, or leaves meanwhile.
+
+        :param shards: The numbers of the shards. Default: the shards that this node has when the iteration starts.
+        """
+        if shards is None:
+            shards = [number for number, route in enumerate(self.shard_map()) if route.local]
+        numbers = ffi.new("uint32_t[]", list(shards))
+        async for row in self._paged(_c.encode(prefix), False, numbers):
+            yield row.entry(_c.decode(row.key), self._codec)
+
+    def shard_of(self, key: str) -> int:
+        """Return the number of the shard that has ``key``, or 0 if the keyspace is not sharded."""
+        shard = ffi.new("uint32_t *")
+        self._runtime.call("store_shard_of", self._runtime.store, _c.name(self.name), self._key(key), shard)
+        return int(shard[0])
+
+    def shard_map(self) -> list[ShardRoute]:
+        """Return the nodes of each shard, indexed by the number of the shard. The call sends no message."""
+        found = ffi.new("cake_shard_map_t **")
+        try:
+            self._runtime.call("store_shard_map", self._runtime.store, _c.name(self.name), found)
+            return [ShardRoute(route.is_local, tuple(route.node_ids[0:route.live_count]),
+                               tuple(route.node_ids[route.live_count:route.count]))
+                    for route in found[0].shards[0:found[0].shard_count]]
+        finally:
+            lib.cake_shard_map_free(found[0])
+
     def counter(self, key: str) -> "Counter":
         """Return the :class:`Counter` with this key. The counter does not have to exist."""
         return Counter(self, key)
@@ -324,9 +369,12 @@ class Keyspace(Collection[V]):
         row = await super()._first(keys_only)
         return None if row is None or row.key.startswith(_OF_TYPES) else row
 
-    async def _rows(self, prefix: bytes, keys_only: bool) -> AsyncIterator[Letter]:
-        target, after = await self._target(), b""
-        while page := await briefly(functools.partial(self._page, target, prefix, after, keys_only, _PAGE_ROWS)):
+    def _rows(self, prefix: bytes, keys_only: bool) -> AsyncIterator[Letter]:
+        return self._paged(prefix, keys_only, None)
+
+    async def _paged(self, prefix: bytes, keys_only: bool, shards: Any) -> AsyncIterator[Letter]:
+        read, after = functools.partial(self._page, await self._target(), prefix), b""
+        while page := await briefly(functools.partial(read, after, keys_only, _PAGE_ROWS, shards)):
             for row in page:
                 if row.key.startswith(_OF_TYPES):
                     return

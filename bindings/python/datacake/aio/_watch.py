@@ -2,17 +2,20 @@
 import abc
 import collections
 import weakref
+from collections.abc import Iterable
 from typing import Generic, Literal, Self, TypeVar
 
 from .. import _c, errors
 from .._c import Letter, ffi, lib
 from .._runtime import Runtime, through
+from .._shard_events import ShardEvent, ShardEventKind
 from .._values import Change, Changed, Codec, Delete, Duration, Put, Reset, V
 from .._waiting import Deadline, Deliver, delivery
 
 E = TypeVar("E")
 _CREDIT = 128  # changes that may wait for the reader
 _KINDS: tuple[Literal["counter", "map", "set", "sorted_set"], ...] = ("counter", "map", "set", "sorted_set")
+_EVENTS: tuple[ShardEventKind, ...] = ("change", "reset", "gained", "caught_up", "progress", "lost")
 
 
 class Feed:
@@ -24,6 +27,7 @@ class Feed:
         self.c.last = _c.allocated(lib.letter_new(runtime.mailbox, self.route))
         self.letters: collections.deque[Letter] = collections.deque()
         self.readers: set[Deliver] = set()
+        self.used = 0  # The reader has used this much credit since the last grant.
         runtime.routes[self.route] = self.receive
 
     def receive(self, letter: Letter) -> None:
@@ -51,6 +55,19 @@ class Feed:
             await delivery(order, timeout)
         finally:
             self.readers.difference_update(mine)
+
+    def take(self) -> Letter | None:
+        """Return the next letter of a keyspace, or None if no letter is queued."""
+        if self.used >= _CREDIT // 2:
+            used, self.used = self.used, 0
+            through(self.gate, "watch_grant", self.c.watch, used)  # fails only once it is closed
+        try:
+            letter = self.letters.popleft()
+        except IndexError:
+            return None
+        if letter.err:
+            self.receive(letter)  # it stays failed
+        return letter.checked()
 
     def position(self) -> bytes:
         position = ffi.new("cake_position_t *")
@@ -130,7 +147,7 @@ class Watch(Events[Change[V]]):
             raise TypeError(f"a watch position must be bytes, not {type(since).__name__}")
         only_new = since is None and not existing
         self.position = position = since or b""  # empty: before all that is there
-        self._codec, self._read = codec, 0
+        self._codec = codec
         self._feed = feed = Feed(runtime)
         weakref.finalize(self, feed.stop).atexit = False
         name = ffi.new("char[]", keyspace)
@@ -141,29 +158,51 @@ class Watch(Events[Change[V]]):
             self.position = feed.position()
 
     def _take(self) -> Change[V] | None:
-        feed = self._feed
-        while True:
-            if self._read >= _CREDIT // 2:
-                read, self._read = self._read, 0
-                through(feed.gate, "watch_grant", feed.c.watch, read)  # fails only once it is closed
-            try:
-                letter = feed.letters.popleft()
-            except IndexError:
-                return None
-            if letter.err:
-                feed.receive(letter)  # it stays failed
-                letter.checked()
-            self._read += letter.kind != lib.CHANGE_RESET
+        while (letter := self._feed.take()) is not None:
+            self._feed.used += letter.kind != lib.CHANGE_RESET
             self.position = letter.note
             if letter.kind != lib.CHANGE_SILENT:
-                return self._change(letter)
+                return _change(letter, self._codec)
+        return None
 
-    def _change(self, letter: Letter) -> Change[V]:
-        key = _c.decode(letter.key)
-        if letter.kind == lib.CHANGE_PUT:
-            return Put(key, self._codec.loads(letter.value), letter.version, letter.expires)
-        if letter.kind in (lib.CHANGE_DELETE, lib.CHANGE_EXPIRED):
-            return Delete(key, letter.kind == lib.CHANGE_EXPIRED)
-        if letter.kind == lib.CHANGE_RESET:
-            return Reset()
-        return Changed(_KINDS[letter.kind], key, _c.decode(letter.value) or None)
+
+class ShardWatch(Events[ShardEvent[V]]):
+    """An iterator over the events of single shards. Each event is a :class:`~datacake.ShardEvent`.
+
+    Get a watch from :meth:`Keyspace.watch_shards`. Iteration finishes when the watch or its node is closed. As a
+    context manager, the watch is closed on exit. At most 128 events are queued.
+    """
+
+    def __init__(self, runtime: Runtime, keyspace: bytes, codec: Codec[V], since: Iterable[bytes] | None,
+                 existing: bool, local: bool) -> None:
+        positions = list(since or ())
+        if not all(isinstance(position, bytes) for position in positions):
+            raise TypeError("since must be an iterable of positions, each of which is bytes")
+        self._codec = codec
+        self._feed = feed = Feed(runtime)
+        weakref.finalize(self, feed.stop).atexit = False
+        name, slices = ffi.new("char[]", keyspace), ffi.new("cake_slice_t[]", list(map(_c.borrowed, positions)))
+        options = _c.sized("cake_shard_watch_options_t", keyspace=name, positions=slices, position_count=len(positions),
+                           credit=_CREDIT, only_local=local, only_new=since is None and not existing)
+        runtime.call("store_watch_shards", runtime.store, options, lib.on_shard_event, feed.c,
+                     ffi.addressof(feed.c, "watch"))
+
+    def _take(self) -> ShardEvent[V] | None:
+        while (letter := self._feed.take()) is not None:
+            self._feed.used += 1
+            shard, index = divmod(letter.number, lib.SHARD_EVENT_KINDS)
+            if letter.kind != lib.CHANGE_SILENT:
+                kind = _EVENTS[index]
+                return ShardEvent(kind, shard, letter.note, _change(letter, self._codec) if kind == "change" else None)
+        return None
+
+
+def _change(letter: Letter, codec: Codec[V]) -> Change[V]:
+    key = _c.decode(letter.key)
+    if letter.kind == lib.CHANGE_PUT:
+        return Put(key, codec.loads(letter.value), letter.version, letter.expires)
+    if letter.kind in (lib.CHANGE_DELETE, lib.CHANGE_EXPIRED):
+        return Delete(key, letter.kind == lib.CHANGE_EXPIRED)
+    if letter.kind == lib.CHANGE_RESET:
+        return Reset()
+    return Changed(_KINDS[letter.kind], key, _c.decode(letter.value) or None)
