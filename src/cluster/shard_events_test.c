@@ -47,8 +47,8 @@ static void on_event(void *arg, const cake_shard_event_t *event)
 static void follow(voting_t *voting, int id, indexer_t *indexer, uint64_t credit)
 {
     cake_slice_t positions[SHARDS];
-    cake_shard_watch_options_t options = {
-        sizeof options, "ks", positions, 0, credit, indexer->only_local, indexer->only_new};
+    cake_shard_watch_options_t options = {sizeof options,   "ks", positions, 0, credit, indexer->only_local,
+                                          indexer->only_new};
     for (int i = 0; i < SHARDS; i++) {
         indexer->shards[i].is_caught_up = false;
         if (indexer->shards[i].len > 0)

@@ -33,6 +33,7 @@ static const char *const item_queries[] = {"after", "limit", NULL};
 static const char *const member_queries[] = {"prefix", "after", "limit", NULL};
 static const char *const score_queries[] = {"least", "most", "skip", "limit", "descending", NULL};
 static const char *const watch_queries[] = {"after", "values", "by_shard", "local", NULL};
+static const char *const prefix_queries[] = {"prefix", NULL};
 static const char *const convert_queries[] = {"db", "from", "to", "old_keys", NULL};
 static const char *const load_queries[] = {"chunk", "load", NULL};
 static const char *const fence_queries[] = {"claim", "finish", NULL};
@@ -439,7 +440,7 @@ const route_t http_routes[] = {
      .queries = unlisted_queries,
      .finish = list_unlisted,
      .end = counters_end},
-    {.path = "/shards/{}", .method = METHOD_GET, .finish = shard_map_get},
+    {.path = "/shards/{}", .method = METHOD_GET, .queries = prefix_queries, .finish = shard_map_get},
     {.path = "/shards/{}/{}", .method = METHOD_GET, .finish = shard_map_get},
     {.path = "/watch/{}",
      .method = METHOD_GET,

@@ -29,7 +29,8 @@ class ShardEventsTest(unittest.TestCase):
                 for key in keys:
                     batch[key] = b"text"
             routes = texts.shard_map()
-            self.assertEqual(sorted((route.local, route.live) for route in routes), 2 * [(False, (2,))] + 2 * [(True, (1,))])
+            self.assertEqual(sorted((route.local, route.live) for route in routes),
+                             2 * [(False, (2,))] + 2 * [(True, (1,))])
             local = [key for key in keys if routes[texts.shard_of(key)].local]
             self.assertEqual([entry.key for entry in texts.scan_local()], local)
             with self.assertRaisesRegex(datacake.Error, "does not have the shard"):

@@ -47,7 +47,7 @@ struct merge {
     cake_store_t *store;
     cake__sharded_t *keyspace;
     const uint64_t *local; /* If this set is given, the scan reads only the local copies of these shards. */
-    cake_scan_t range; /* This part of the range is left. */
+    cake_scan_t range;     /* This part of the range is left. */
     uint8_t after[CAKE_KEY_MAX];
     cake__heap_t heap;
     cake_gate_t gate;
@@ -298,7 +298,7 @@ static int run_merge(merge_t *merge, cake_doc_fn fn, void *arg)
 }
 
 static int scan(cake__sharded_t *keyspace, const uint64_t *local, const cake_scan_t *range, cake_doc_fn fn, void *arg,
-                       char why[CAKE__SHARD_TEXT_MAX])
+                char why[CAKE__SHARD_TEXT_MAX])
 {
     cake_store_t *store = keyspace->shards[0].store;
     const unsigned count = keyspace->definition.shard_count;

@@ -22,7 +22,7 @@
 
 #define BUSY_MAX     16u
 #define STARTING_MAX 8u
-#define READY_BYTES  (8u << 20) /* A feed without credit keeps no further batch above this size. */
+#define READY_BYTES  (8u << 20)   /* A feed without credit keeps no further batch above this size. */
 #define KEPT_BYTES   (512u << 10) /* A batch up to this size is never discarded. */
 #define RENEW_MS     5000u
 #define KEEP_MS      15000u
@@ -40,7 +40,7 @@ typedef struct {
     cake__reader_t reader;
     uint64_t token;
     uint64_t fingerprint; /* The fingerprint belongs to the position, unless it is 0. */
-    uint64_t run; /* This is the actor of the voter's process. */
+    uint64_t run;         /* This is the actor of the voter's process. */
     uint64_t renew_ns;
     uint64_t unanswered_ns; /* No voter has replied since a fetch at this time, unless it is 0. */
     cake_hlc_t since;       /* The part was up to date at this time. */
@@ -50,9 +50,9 @@ typedef struct {
     bool is_stale; /* The reply to the running fetch must be ignored. */
     bool is_starting;
     bool was_tried;
-    bool is_opening; /* A request is opening the relay in advance. */
+    bool is_opening;                 /* A request is opening the relay in advance. */
     bool is_caught_up, has_progress; /* The watcher of single shards has had that event, or lacks a fingerprint. */
-    uint64_t progress_ns; /* The next event of progress may follow at this time. */
+    uint64_t progress_ns;            /* The next event of progress may follow at this time. */
 } part_t;
 
 struct cake__feed {
@@ -313,7 +313,8 @@ static bool is_saturated(const cake__feed_t *feed)
     return feed->options.credit == 0 && bytes > READY_BYTES;
 }
 
-/* A batch without changes needs no credit, unless it can cause an event of its shard. If it has more, its relay is waiting, and other parts may start. */
+/* A batch without changes needs no credit, unless it can cause an event of its shard. If it has more, its relay is
+ * waiting, and other parts may start. */
 static void take_batch(part_t *part, const cake__forward_outcome_t *outcome)
 {
     const cake__peer_t *peer = cake__peer_find(part->feed->store, outcome->node_id);

@@ -62,9 +62,9 @@ typedef struct cake__from_watch {
         cake_deferred_t *step; /* This runs after each turn of the watch. It is NULL unless the watch has an owner. */
         /* If this callback is set, the watch shares its credit with others, and asks for it before each turn. */
         uint64_t (*credit)(void *arg);
-        bool holds_purges;     /* The reader may have to resume from an earlier position. */
-        size_t bytes;          /* The watch falls behind at a larger commit, and fetches this much at a time. */
-        bool never_replays;    /* After a reset, the watch continues where it was, or else at `since`. */
+        bool holds_purges;  /* The reader may have to resume from an earlier position. */
+        size_t bytes;       /* The watch falls behind at a larger commit, and fetches this much at a time. */
+        bool never_replays; /* After a reset, the watch continues where it was, or else at `since`. */
         cake_hlc_t since;
     } owner;
 } cake__from_watch_t;

@@ -100,7 +100,8 @@ static void tick(void *arg)
     sweep(store);
     cake__feeds_tick(store);
     cake__shard_watches_tick(store);
-    if (!cake__list_is_empty(&store->watching->by_shard) || !cake__list_is_empty(&store->watching->feeds) || !cake__list_is_empty(&store->watching->relays))
+    if (!cake__list_is_empty(&store->watching->by_shard) || !cake__list_is_empty(&store->watching->feeds) ||
+        !cake__list_is_empty(&store->watching->relays))
         cake__watching_keep_up(store);
 }
 

@@ -98,7 +98,9 @@ static void report(shard_watch_t *watch, cake_shard_event_t event, uint64_t crea
     at = store_number(at, event.shard, sizeof(uint16_t));
     at = store_number(at, created, sizeof(uint64_t));
     (void)store_number(at, fingerprint, sizeof(uint64_t));
-    event.position = cake__slice(bytes, event.kind == CAKE_WATCH_LOST ? 0 : is_whole ? watch->position.len : HEAD_BYTES);
+    event.position = cake__slice(bytes, event.kind == CAKE_WATCH_LOST ? 0
+                                        : is_whole                    ? watch->position.len
+                                                                      : HEAD_BYTES);
     watch->fn(watch->arg, &event);
 }
 

@@ -8,7 +8,7 @@
 #include "store/store.h"
 
 #define CAKE__SHARD_WATCH_LISTS 256u
-#define CAKE__CREDIT_DEFAULT 1024u
+#define CAKE__CREDIT_DEFAULT    1024u
 
 /* Of a store: watches that begin now. Those from a position are in their keyspace (watch_from.h). */
 typedef struct cake__watching {

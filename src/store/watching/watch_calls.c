@@ -194,7 +194,8 @@ static int grant(void *arg)
 int cake_watch_grant(cake_watch_t *base, uint64_t changes)
 {
     request_t request = {.watch = watch_of(base), .credit = changes};
-    return request.watch == NULL ? cake__shard_watch_grant(base, changes) : cake__run_on_loop(base->env, grant, &request);
+    return request.watch == NULL ? cake__shard_watch_grant(base, changes)
+                                 : cake__run_on_loop(base->env, grant, &request);
 }
 
 static int put_position(void *arg)

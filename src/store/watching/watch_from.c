@@ -35,9 +35,9 @@
 #include "store/watching/watch.h"
 
 #define FETCH_BYTES     (4u << 20)
-#define HOLD_MS         60000u   /* A watch waits this long for its node, and purges wait at least this long for a watch. */
+#define HOLD_MS         60000u   /* A watch waits this long for its node, and has stalled after this time. */
 #define HOLD_TOMBSTONES 1000000u /* Purges stop waiting when a keyspace has this many tombstones on this node. */
-#define UNSEEN_MAX      8192u /* A fingerprint is not compared after this many further writes. */
+#define UNSEEN_MAX      8192u    /* A fingerprint is not compared after this many further writes. */
 #define RETRY_MS        1000u
 #define UNREAD_MS       5000u /* after that a position is given up that this node can't understand */
 #define REST_MS         1000u /* without credit for so long, a watch keeps no documents at hand */

@@ -53,15 +53,15 @@ typedef struct listing {
     uint64_t page_lines, page_bytes; /* A page ends at one of these limits. */
     place_t at, before;              /* The page begins at `before`. */
     bool has_values, has_paused;
-    bool is_waiting;                  /* make_page has not finished. */
-    bool is_prepared;                 /* The first page may be made. */
-    http_t *scanning;                 /* The server is set while the listing has a quorum scan. */
-    bool omits_lists;                 /* The client does not read lists, so they count as unlisted. */
-    bool has_met_records;             /* of types */
-    bool scans_records;               /* Keys of the application may be among those records. */
-    bool has_own_keys;                /* A sample has found such a key. */
-    bool is_export;                   /* The listings of the types follow, so no element may appear here too. */
-    uint32_t *shards;                 /* If this array is set, all pages read the local copies of these shards. */
+    bool is_waiting;      /* make_page has not finished. */
+    bool is_prepared;     /* The first page may be made. */
+    http_t *scanning;     /* The server is set while the listing has a quorum scan. */
+    bool omits_lists;     /* The client does not read lists, so they count as unlisted. */
+    bool has_met_records; /* of types */
+    bool scans_records;   /* Keys of the application may be among those records. */
+    bool has_own_keys;    /* A sample has found such a key. */
+    bool is_export;       /* The listings of the types follow, so no element may appear here too. */
+    uint32_t *shards;     /* If this array is set, all pages read the local copies of these shards. */
     size_t shard_count;
     char why[CAKE_STORE_MESSAGE_MAX]; /* This text names the shard that has failed, or is empty. */
 } listing_t;
