@@ -1,6 +1,7 @@
 """Tests the watches of single shards, local listings and /shards over HTTP."""
 import json
 import pathlib
+import subprocess
 import sys
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
@@ -47,6 +48,21 @@ def test_a_node_serves_its_own_shards(cluster):
     assert [name for name, _ in found].count("shard_lost") == 2
     for bad in "x", "1:", "1:AAAA", f"{after},{after}":
         assert first.ask("GET", f"/watch/ks?by_shard=1&after={bad}").status == 400
+
+
+def test_the_command_prints_the_positions_of_its_shards(cluster):
+    node = cluster.add()
+    assert node.put("ks", "old", "value").status == 200
+    after = ""
+    for expected in [b"shard_gained", b"put", b"caught_up"], [b"caught_up"]:
+        with subprocess.Popen([cluster.program, "watch", "ks", "--local", "--after", after, "--http",
+                               f"http://127.0.0.1:{node.http}"], stdout=subprocess.PIPE,
+                              stderr=subprocess.PIPE) as command:
+            names = [command.stdout.readline().split()[0] for _ in expected]
+            node.stop()
+            after = command.stderr.read().decode().split("'")[1]
+        assert names == expected and after.startswith("0:"), (names, after)
+        node.start()
 
 
 def test_the_idle_timeout_spares_a_slow_watch(cluster):
