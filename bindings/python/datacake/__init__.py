@@ -33,13 +33,14 @@ from ._registers import Lock, Register
 from ._server import Call, current_call
 from ._service import Service
 from ._settings import Setting
+from ._shard_events import ShardEvent, ShardRoute
 from ._sharding import DatabaseShard, DatabaseShards, Rejection, ShardCheck, ShardCost
 from ._shards import Shard, ShardedKeyspace, ShardHost, Shards
 from ._storage import Row, StorageBackend
 from ._storage_suite import check_backend
 from ._store import Counter, Keyspace, Map, RedisList, Set, SortedSet
 from ._values import BYTES, TEXT, TLS, Change, Changed, Codec, Delete, Entry, Level, Member, MemberEvent, Put, Reset
-from ._watch import MemberWatch, Watch
+from ._watch import MemberWatch, ShardWatch, Watch
 from .aio._database import Transaction
 from .aio._group import ReplicaState
 from .aio._store import Batch
@@ -130,7 +131,10 @@ __all__ = [
     "Shard",
     "ShardCheck",
     "ShardCost",
+    "ShardEvent",
     "ShardHost",
+    "ShardRoute",
+    "ShardWatch",
     "ShardedKeyspace",
     "Shards",
     "SortedSet",

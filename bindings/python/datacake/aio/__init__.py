@@ -19,7 +19,7 @@ from ._node import Node
 from ._registers import Lock, Register
 from ._restore import restore
 from ._store import Counter, Keyspace, Map, RedisList, Set, SortedSet
-from ._watch import Watch
+from ._watch import ShardWatch, Watch
 
 __all__ = [
     "Client",
@@ -36,6 +36,7 @@ __all__ = [
     "Register",
     "Service",
     "Set",
+    "ShardWatch",
     "SortedSet",
     "Watch",
     "restore",
