@@ -248,6 +248,65 @@ static void an_unsharded_keyspace_is_one_local_shard(void **state)
     voting_close(&voting);
 }
 
+/* A mirror counts the documents of a watch of the whole keyspace. Each key is written only once. */
+typedef struct {
+    int documents, resets;
+} mirror_t;
+
+static void on_change(void *arg, const cake_change_t *change)
+{
+    mirror_t *mirror = arg;
+    mirror->documents = change->is_reset ? 0 : mirror->documents + 1;
+    mirror->resets += change->is_reset;
+}
+
+/* With `is_reserved`, a node is down, so the deletion takes two plans with a long time between them. */
+static void watch_a_deletion(uint32_t next_shards, bool is_reserved)
+{
+    voting_t voting = {0};
+    indexer_t local = {.only_local = true}, whole = {0};
+    mirror_t mirror = {0}, tail = {0};
+    cake_watch_t *watch;
+    const cake_watch_options_t options = {.size = sizeof options, .keyspace = "ks"};
+    const cake_cluster_operation_t deletion = {
+        .size = sizeof deletion, .action = CAKE_CLUSTER_DELETE_KEYSPACE, .keyspace = "ks", .confirm = true};
+    sharded_open(&voting, 3, SHARDS, 2, NULL);
+    assert_int_equal(cake_store_watch_from(store_at(&voting, 2), &options, on_change, &mirror, &watch), 0);
+    assert_int_equal(cake_store_watch(store_at(&voting, 2), "ks", on_change, &tail, &watch), 0);
+    follow(&voting, 2, &local, 1000);
+    follow(&voting, 2, &whole, 1000);
+    write_all(&voting, 1, 0);
+    assert_int_equal(mirror.documents, KEYS);
+    if (is_reserved)
+        crash(&voting, 3);
+    assert_int_equal(cake_cluster_operate(voting.cluster.members[1].node, &deletion, NULL), 0);
+    pass_ms(&voting, 3000);
+    assert_int_equal(mirror.documents, 0);
+    assert_int_equal(whole.events[CAKE_WATCH_LOST], SHARDS);
+    assert_int_equal(local.events[CAKE_WATCH_LOST], local.events[CAKE_WATCH_GAINED] - !is_reserved);
+    if (is_reserved)
+        restart(&voting, 3);
+    await_placement(&voting);
+
+    if (next_shards != 0)
+        assert_int_equal(create_keyspace(&voting, "ks", next_shards, 2, NULL), 0);
+    pass_ms(&voting, 3000);
+    tail.documents = 0;
+    write_all(&voting, 2, 0);
+    assert_int_equal(mirror.documents, KEYS);
+    assert_int_equal(mirror.resets, 1);
+    assert_int_equal(tail.documents, KEYS);
+    assert_current(&voting, 2, &local);
+    assert_current(&voting, 2, &whole);
+    voting_close(&voting);
+}
+
+static void watches_continue_after_a_deletion(void **state)
+{
+    watch_a_deletion(0, false);
+    watch_a_deletion(SHARDS, true);
+}
+
 typedef struct {
     voting_t *voting; /* If this member is set, a node joins during the scan. */
     int count;
@@ -289,6 +348,7 @@ int main(void)
         cmocka_unit_test(a_slow_reader_is_not_reset),
         cmocka_unit_test(a_node_that_is_cut_off_has_not_caught_up),
         cmocka_unit_test(an_unsharded_keyspace_is_one_local_shard),
+        cmocka_unit_test(watches_continue_after_a_deletion),
         cmocka_unit_test(a_local_scan_fails_if_a_shard_leaves),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));

@@ -239,6 +239,11 @@ void cake__keyspace_relist(cake__held_t *keyspace)
     cake__keyspace_committed(keyspace);
 }
 
+bool cake__keyspace_is_hidden(const cake__held_t *keyspace)
+{
+    return keyspace->is_unlisted && !cake__is_shard_keyspace(cake__slice_str(keyspace->name));
+}
+
 void cake__keyspace_buried(cake__held_t *keyspace)
 {
     bool has_tombstones = cake_orswot_tombstones(keyspace->set) > 0;

@@ -99,6 +99,8 @@ int cake__keyspace_for_peer(cake_store_t *store, cake_slice_t name, cake__held_t
 void cake__keyspace_unlist(cake__held_t *keyspace);
 /* Makes a hidden keyspace an ordinary one again, after the sharded keyspace with its name has left the plan. */
 void cake__keyspace_relist(cake__held_t *keyspace);
+/* Returns whether a sharded keyspace has the name of this unsharded one, or has had it and is still being deleted. */
+bool cake__keyspace_is_hidden(const cake__held_t *keyspace);
 void cake__keyspace_free(cake__held_t *keyspace);
 int cake__keyspaces_load(cake_store_t *store); /* before the loop knows the store; on any thread, but only one */
 void cake__keyspace_committed(cake__held_t *keyspace); /* after a commit, which may have changed C */

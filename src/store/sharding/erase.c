@@ -7,6 +7,7 @@
 #include "store/sharding/lineage.h"
 #include "store/sharding/poll.h"
 #include "store/replicas/peers.h"
+#include "store/watching/watch_from.h"
 #include "store/writing/write.h"
 
 #define STEP_ROWS 512u /* Other writes wait for a batch of this many erasures. */
@@ -222,6 +223,7 @@ static cake__held_t *review_orphans(cake_store_t *store)
             found = held != eraser->failed && cake__keyspace_is_idle(held) ? held : found;
         } else if (!cake__is_shard_keyspace(cake__slice_str(held->name))) {
             cake__keyspace_relist(held);
+            cake__watches_wake(held);
             has_freed = true;
         }
     }
@@ -243,7 +245,7 @@ void cake__erase_load(cake_store_t *store)
 bool cake__erase_is_pending(const cake_store_t *store, cake_slice_t name)
 {
     const cake__held_t *held = cake__map_get(&store->documents->keyspaces, name);
-    return held != NULL && !cake__is_shard_keyspace(name) && has_rows(held) && held->is_unlisted;
+    return held != NULL && cake__keyspace_is_hidden(held) && has_rows(held);
 }
 
 bool cake__name_is_orphaned(const cake_store_t *store, cake_slice_t name)

@@ -196,6 +196,19 @@ void cake__feeds_stop(cake_store_t *store, const void *owner)
     }
 }
 
+void cake__feeds_end_deleted(cake_store_t *store)
+{
+    CAKE_LIST_FOR_EACH_SAFE(link, &store->watching->feeds)
+    {
+        cake__feed_t *feed = CAKE_CONTAINER_OF(link, cake__feed_t, link);
+        if (!cake__sharded_is_deleted(feed->keyspace))
+            continue;
+        if (feed->options.on_deleted != NULL)
+            feed->options.on_deleted(feed->options.owner, feed->options.credit);
+        stop_feed(feed);
+    }
+}
+
 /* ---- Parts ------------------------------------------------------------------------------------------------------- */
 
 static void make_due(part_t *part)

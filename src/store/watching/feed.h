@@ -43,7 +43,10 @@ typedef enum cake__signal_kind { CAKE__SIGNAL_RING, CAKE__SIGNAL_CLOSE, CAKE__SI
 typedef struct cake__feed cake__feed_t;
 
 typedef struct cake__feed_options {
-    const void *owner; /* This is the watch to which the feed belongs. */
+    void *owner; /* This is the watch to which the feed belongs. */
+    /* The keyspace was deleted, and the feed has ended with this unused credit. The callback is optional, and must
+     * not call the program. */
+    void (*on_deleted)(void *owner, uint64_t credit);
     cake_change_fn fn;
     void (*on_gap)(void *arg, unsigned shard); /* This optional callback requires CAKE__FETCH_NEVER_REPLAYS. */
     /* If this callback is set, it replaces fn, and each shard has its own resets. Every event then uses credit, and has
@@ -66,6 +69,9 @@ void cake__feed_position(const cake__feed_t *feed, cake__buf_t *out);
 
 /* Ends all feeds of the owner. Their callbacks may call this function. */
 void cake__feeds_stop(cake_store_t *store, const void *owner);
+
+/* Ends the feeds of deleted keyspaces. */
+void cake__feeds_end_deleted(cake_store_t *store);
 
 /* Waits until the owner's feeds have tried all shards, for about the store's timeout at most. On the event loop thread,
  * it returns immediately. */

@@ -90,6 +90,9 @@ uint64_t cake__from_watch_fingerprint(const cake__from_watch_t *watch);
 
 /* ---- watch_calls.c ----------------------------------------------------------------------------------------------- */
 
+/* Returns whether the reader of a watch without a feed may have documents. */
+bool cake__from_watch_has_reported(const cake__from_watch_t *watch);
+
 /* Gives the watch a feed if its keyspace has become sharded. Returns 0 or CAKE_ENOMEM. */
 int cake__from_watch_follow_shards(cake__from_watch_t *watch);
 

@@ -80,8 +80,9 @@ static void sweep(void *arg)
 {
     cake_store_t *store = arg;
     cake__relays_sweep(store);
+    cake__feeds_end_deleted(store);
     cake__shard_watches_review(store);
-    if (store->watching->known == store->sharded)
+    if (store->watching->serial == store->sharding->serial)
         return;
     for (const cake__sharded_t *keyspace = store->sharded; keyspace != NULL; keyspace = keyspace->next) {
         cake__held_t *hidden = cake__keyspace_get(store, cake__slice_str(keyspace->definition.name));
@@ -89,7 +90,7 @@ static void sweep(void *arg)
             cake__watches_wake(hidden);
     }
     if (cake__watches_add_feeds(store) == 0)
-        store->watching->known = store->sharded;
+        store->watching->serial = store->sharding->serial;
     else
         cake__watching_keep_up(store);
 }

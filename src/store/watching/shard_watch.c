@@ -14,6 +14,7 @@
 #include "store/watching/shard_watch.h"
 
 #include "store/documents/keyspace.h"
+#include "store/sharding/erase.h"
 #include "store/sharding/poll.h"
 #include "store/watching/feed.h"
 #include "store/watching/from_watch.h"
@@ -55,7 +56,8 @@ struct shard_watch {
     cake_shard_event_fn fn;
     void *arg;
     uint64_t credit;
-    uint64_t created; /* The feed follows this keyspace. */
+    uint64_t created;   /* The feed follows this keyspace. */
+    unsigned fed_count; /* The reader may have state of this many shards that the parts do not know of. */
     cake__feed_t *feed;
     cake__list_t owing, turns, lagging, starting; /* Parts that have caught up before get their turns first. */
     unsigned turn_count;
@@ -335,10 +337,17 @@ static bool has_left(const cake__store_shard_t *shard)
     return !cake__shard_is_local(shard) && (!is_listed || shard->store->sharding->disk != 0);
 }
 
-/* Discards the state that the reader has of shards which have left, or which belong to an earlier keyspace. */
-static void discard_obsolete(shard_watch_t *watch, const cake__sharded_t *sharded)
+/* An unsharded keyspace has one shard, and a keyspace that is being deleted has none. */
+static unsigned count_shards(const shard_watch_t *watch, const cake__sharded_t *sharded)
 {
-    const unsigned count = sharded == NULL ? 1 : sharded->definition.shard_count;
+    if (sharded != NULL)
+        return cake__sharded_is_deleted(sharded) ? 0 : sharded->definition.shard_count;
+    return cake__name_is_orphaned(watch->store, cake__slice_str(watch->keyspace)) ? 0 : 1;
+}
+
+/* Discards the state that the reader has of shards which have left, or which belong to an earlier keyspace. */
+static void discard_obsolete(shard_watch_t *watch, const cake__sharded_t *sharded, unsigned count)
+{
     const uint64_t created = sharded == NULL ? 0 : sharded->definition.created;
     for (unsigned i = 0; i < CAKE__KEYSPACE_SHARDS_MAX; i++) {
         part_t *part = watch->parts[i];
@@ -353,9 +362,30 @@ static void discard_obsolete(shard_watch_t *watch, const cake__sharded_t *sharde
     }
 }
 
+static void on_deleted(void *owner, uint64_t credit)
+{
+    shard_watch_t *watch = owner;
+    watch->feed = NULL;
+    watch->credit = credit;
+}
+
+/* Notes which state the reader has received from a feed that has ended. Returns 0 or CAKE_ENOMEM. */
+static int take_over_feed(shard_watch_t *watch)
+{
+    for (; watch->fed_count > 0; watch->fed_count--) {
+        part_t *part = part_at(watch, watch->fed_count - 1);
+        if (part == NULL)
+            return CAKE_ENOMEM;
+        part->is_known = true;
+        part->created = watch->created;
+    }
+    return 0;
+}
+
 static int open_feed(shard_watch_t *watch, cake__sharded_t *sharded, unsigned flags)
 {
     const cake__feed_options_t options = {.owner = watch,
+                                          .on_deleted = on_deleted,
                                           .on_shard_event = on_feed_event,
                                           .arg = watch,
                                           .credit = watch->credit,
@@ -373,6 +403,7 @@ static int open_feed(shard_watch_t *watch, cake__sharded_t *sharded, unsigned fl
     }
     watch->feed = feed;
     watch->created = sharded->definition.created;
+    watch->fed_count = sharded->definition.shard_count;
     return 0;
 }
 
@@ -383,11 +414,14 @@ static int review(shard_watch_t *watch, unsigned flags)
     /* A new node learns which keyspaces are sharded before it joins. */
     if (watch->is_stopped || watch->feed != NULL || (sharded == NULL && !watch->store->is_joined))
         return 0;
-    discard_obsolete(watch, sharded);
-    if (sharded != NULL && !watch->only_local)
+    int err = take_over_feed(watch);
+    if (err != 0)
+        return err;
+    const unsigned count = count_shards(watch, sharded);
+    discard_obsolete(watch, sharded, count);
+    if (sharded != NULL && count > 0 && !watch->only_local)
         return cake__list_is_empty(&watch->owing) ? open_feed(watch, sharded, flags) : 0;
-    int err = 0;
-    for (unsigned i = 0; err == 0 && i < (sharded == NULL ? 1 : sharded->definition.shard_count); i++) {
+    for (unsigned i = 0; err == 0 && i < count; i++) {
         cake__store_shard_t *shard = sharded == NULL ? NULL : &sharded->shards[i];
         if (shard != NULL && !cake__shard_is_local(shard))
             continue;

@@ -18,8 +18,8 @@ typedef struct {
     cake_change_fn fn;
     void (*on_gap)(void *arg, unsigned shard); /* If this is set, feeds omit the values. */
     void *arg;
-    cake_hlc_t since;             /* The watch was opened at this time. */
-    const cake__sharded_t *known; /* The watch has its feeds for this list of sharded keyspaces. */
+    cake_hlc_t since; /* The watch was opened at this time. */
+    uint64_t serial;  /* The watch has its feeds for the sharded keyspaces up to this serial number. */
     bool is_stopped, takes_all;
     char keyspace[CAKE_KEYSPACE_NAME_MAX + 1];
 } change_watch_t;
@@ -110,16 +110,17 @@ static int add_feeds(change_watch_t *watch)
                                           .flags = CAKE__FETCH_NEVER_REPLAYS |
                                                    (watch->on_gap != NULL ? CAKE__FETCH_OMITS_VALUES : 0),
                                           .since = watch->since};
-    while (watch->known != watch->store->sharded) {
-        cake__sharded_t *keyspace = watch->store->sharded;
+    cake__sharded_t *newest = watch->store->sharded;
+    while (newest != NULL && newest->serial > watch->serial) {
+        cake__sharded_t *keyspace = newest;
         cake__feed_t *feed;
-        while (keyspace->next != watch->known)
+        while (keyspace->next != NULL && keyspace->next->serial > watch->serial)
             keyspace = keyspace->next;
         const bool is_covered = watch->takes_all || strcmp(watch->keyspace, keyspace->definition.name) == 0;
         const int err = is_covered ? cake__feed_open(keyspace, &options, &feed) : 0;
         if (err != 0)
             return err;
-        watch->known = keyspace;
+        watch->serial = keyspace->serial;
     }
     return 0;
 }

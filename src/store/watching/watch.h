@@ -20,7 +20,7 @@ typedef struct cake__watching {
     cake__list_t feeds, relays, waiters;
     cake__list_t by_shard; /* These watches report single shards (shard_watch.h). */
     cake__map_t relays_by_key;
-    const cake__sharded_t *known; /* All watches have their feeds for this list of sharded keyspaces. */
+    uint64_t serial; /* All watches have their feeds for the sharded keyspaces up to this serial number. */
     cake__shard_listener_t listener;
     cake_deferred_t sweep;
     cake_timer_t timer;

@@ -25,20 +25,30 @@ static cake__from_watch_t *watch_of(cake_watch_t *base)
 
 /* ---- Sharded keyspaces ------------------------------------------------------------------------------------------- */
 
-/* Returns whether the reader may have documents from before the keyspace was sharded. */
-static bool has_old_documents(const cake__from_watch_t *watch)
+bool cake__from_watch_has_reported(const cake__from_watch_t *watch)
 {
     if (watch->state == CAKE__WATCH_LIVE)
         return cake_orswot_live(watch->keyspace->set) > 0;
     return watch->given.len > 0 || watch->is_lost || !cake__round_knows_nothing(&watch->round);
 }
 
+static void on_deleted(void *owner, uint64_t credit)
+{
+    cake__from_watch_t *watch = owner;
+    watch->feed = NULL;
+    watch->credit = credit;
+    watch->state = CAKE__WATCH_BEHIND;
+    watch->is_lost = true;
+    cake__from_watch_wake(watch);
+}
+
 static int open_feed(cake__from_watch_t *watch, cake__feed_options_t *options)
 {
     cake__sharded_t *sharded = cake__sharded_find(watch->keyspace->store, cake__slice_str(watch->keyspace->name));
-    if (sharded == NULL || watch->feed != NULL)
+    if (sharded == NULL || cake__sharded_is_deleted(sharded) || watch->feed != NULL)
         return 0;
     options->owner = watch;
+    options->on_deleted = on_deleted;
     options->fn = watch->fn;
     options->arg = watch->arg;
     options->credit = watch->credit;
@@ -54,7 +64,7 @@ static cake__feed_options_t resume_feed(const cake__from_watch_t *watch)
 {
     if (watch->given.len > 0 && watch->given.data[0] == CAKE__POSITION_SHARDED)
         return (cake__feed_options_t){.position = cake__buf_slice(&watch->given)};
-    return (cake__feed_options_t){.starts_with_reset = has_old_documents(watch)};
+    return (cake__feed_options_t){.starts_with_reset = cake__from_watch_has_reported(watch)};
 }
 
 int cake__from_watch_follow_shards(cake__from_watch_t *watch)

@@ -449,6 +449,15 @@ static void take_credit(cake__from_watch_t *watch)
         watch->credit = watch->owner.credit(watch->arg);
 }
 
+/* The watch follows the sharded keyspace of that name. After a deletion, it waits until the name is in use again. */
+static void pump_hidden(cake__from_watch_t *watch)
+{
+    if (cake__from_watch_follow_shards(watch) != 0)
+        try_again_later(watch);
+    else if (watch->feed == NULL && cake__from_watch_has_reported(watch))
+        reset(watch);
+}
+
 void cake__from_watch_pump(void *arg)
 {
     cake__from_watch_t *watch = arg;
@@ -461,8 +470,8 @@ void cake__from_watch_pump(void *arg)
     }
     if (store->state != CAKE__STORE_RUNNING)
         return;
-    if (watch->keyspace->is_unlisted && watch->owner.step == NULL && cake__from_watch_follow_shards(watch) != 0) {
-        try_again_later(watch);
+    if (watch->owner.step == NULL && cake__keyspace_is_hidden(watch->keyspace)) {
+        pump_hidden(watch);
         return;
     }
     if (watch->state == CAKE__WATCH_LIVE || watch->feed != NULL)
