@@ -186,23 +186,28 @@ typedef struct cake_copy_options {
     const char *from, *to;
     /* A new target gets these numbers. Default: as for CAKE_CLUSTER_CREATE_KEYSPACE. */
     uint32_t shards, replicas;
-    /* If this member is true, the source may change meanwhile, and the target may be waiting for a restore. */
+    /* If this member is true, the copy may have missed changes, and the target may be waiting for a restore. */
     bool confirm;
     /* These members work as in cake_backup_options_t. */
     bool (*is_canceled)(void *arg);
     void *arg;
+    /* The copy follows the source until that has not changed for this time. Default: the copy does not wait. */
+    uint64_t idle_ms;
 } cake_copy_options_t;
 
 /* This macro initializes a cake_copy_options_t. */
 #define CAKE_COPY_OPTIONS_INIT CAKE_SIZED(cake_copy_options_t)
 
 /* Copies a keyspace into a new or empty sharded keyspace, with its counters, collections, TTLs and timestamps. The
- * target rejects all requests until it has been compared with the source. After an error, repeat the call.
+ * target rejects all requests until the copy has finished. After an error, repeat the call.
+ *
+ * Clients may keep writing to the source. The copy has every write that was acknowledged before the call, and applies
+ * later changes until it ends. If the source is idle then, the call also verifies that both keyspaces are equal.
  *
  * If both names are equal, the call moves the documents that this node stored before it knew that the keyspace is
  * sharded. The keyspace keeps serving.
  *
- * Returns 0, CAKE_ENOTFOUND if the source is empty, CAKE_ECONFLICT if the source has changed or the target has
+ * Returns 0, CAKE_ENOTFOUND if the source is empty, CAKE_ECONFLICT if the copy has missed changes or the target has
  * documents, or an error of cake_shard_load or cake_cluster_operate. */
 CAKE_API int cake_keyspace_copy(cake_node_t *node, const cake_copy_options_t *options, cake_cluster_outcome_t *outcome);
 

@@ -294,6 +294,11 @@ CAKE_API int cake_store_scan(cake_store_t *store, const char *keyspace, const ca
  * why_size bytes. Otherwise, it receives the empty string. `why` may be NULL. */
 CAKE_API int cake_store_scan_explained(cake_store_t *store, const char *keyspace, const cake_scan_t *range,
                                        cake_doc_fn fn, void *arg, char *why, size_t why_size);
+/* Works like cake_store_scan_explained, and includes every write that as many replicas as the level requires had before
+ * the call. The serving replica first fetches the writes that it lacks. Above CAKE_NONE, the call blocks, and can also
+ * return the errors of cake_store_get_at, or CAKE_EVERSION if a replica is older than version 0.5.0. */
+CAKE_API int cake_store_scan_at(cake_store_t *store, const char *keyspace, const cake_scan_t *range,
+                                cake_consistency_t level, cake_doc_fn fn, void *arg, char *why, size_t why_size);
 CAKE_API int cake_store_keyspaces(cake_store_t *store, cake_name_fn fn, void *arg); /* ordered by name */
 
 /* ---- a handle bound to a keyspace -----------------------------------------------------------------------------------

@@ -14,7 +14,8 @@
  * These rules apply to the whole header:
  *
  * - A read returns the local node's copy. Changes from other nodes arrive shortly after they are made, or when the
- *   nodes can reach each other again. A level argument is the consistency level of a write.
+ *   nodes can reach each other again. A level argument is the consistency level of a write. The option read_level
+ *   of the handle is the level of its reads.
  * - One key can name a counter and a collection of each type at the same time, and these values are independent. The
  *   exception is a keyspace that this node serves as a Redis database. There a key has one type, and a write of another
  *   type fails with CAKE_EINVAL.
@@ -62,6 +63,9 @@ typedef struct cake_types_options {
     size_t size;
     /* This member is ignored. */
     size_t cached;
+    /* Every read of the handle includes the writes that as many replicas as this level requires had before the call.
+     * Above CAKE_NONE, reads block, and can also return the errors of cake_store_scan_at. Default: CAKE_NONE. */
+    cake_consistency_t read_level;
 } cake_types_options_t;
 
 /* This macro initializes a cake_types_options_t with the defaults. */
@@ -71,7 +75,7 @@ typedef struct cake_types_options {
  * keyspace once and share the handle between threads, because every open handle stores its own share of each counter
  * that it changes.
  *
- * Returns 0, CAKE_EINVAL if the keyspace name is invalid, CAKE_ENOMEM or CAKE_ECLOSED. */
+ * Returns 0, CAKE_EINVAL if the keyspace name or the level is invalid, CAKE_ENOMEM or CAKE_ECLOSED. */
 CAKE_API int cake_types_open(cake_store_t *store, const char *keyspace, const cake_types_options_t *options,
                              cake_types_t **types);
 

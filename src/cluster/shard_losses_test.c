@@ -193,7 +193,7 @@ static void a_concurrent_removal_does_not_withdraw_a_confirmation(void **state)
     assert_outcome(&voting, removal(3, true), 0, "node 3 was removed");
     assert_int_equal(count_documents(&voting), CAKE_ENOTENOUGHNODES);
     assert_int_equal(cake_cluster_operate_async(node_at(&voting, 1), &recover, keep_outcome, &result), 0);
-    while (result == 1 && voting.nodes[1].registers->shard_planner->accepted[0] == 0)
+    while (result == 1 && voting.nodes[1].registers->shard_planner->accepted.bits[0] == 0)
         pass_ms(&voting, 1);
     assert_outcome(&voting, removal(3, true), 0, "node 3 was removed");
     while (result == 1)

@@ -179,22 +179,14 @@ static void cake_backup_includes_the_shards(void **state)
     voting_close(&voting);
 }
 
-static void ignore(const cake_result_t *result, void *arg)
+/* The copy is canceled as soon as its target has a record. */
+static bool cancel_during_copy(void *store)
 {
-}
-
-/* The delete starts as soon as the target has a record. */
-static bool delete_during_copy(void *arg)
-{
-    cake_store_t *store = arg;
-    const cake_edit_t edit = {.key = cake_key_str("gone"), .is_delete = true};
     const cake__sharded_t *target = cake__sharded_find(store, cake__slice_str("new"));
-    if (target != NULL && cake_orswot_live(target->shards[0].held->set) > 0)
-        assert_int_equal(cake_store_write_async(store, "old", &edit, 1, NULL, ignore, NULL), 0);
-    return false;
+    return target != NULL && cake_orswot_live(target->shards[0].held->set) > 0;
 }
 
-static void a_copy_reports_a_delete_and_starts_again(void **state)
+static void a_canceled_copy_starts_again(void **state)
 {
     voting_t voting = {0};
     cake__buf_t chunks[2] = {0};
@@ -203,9 +195,10 @@ static void a_copy_reports_a_delete_and_starts_again(void **state)
     assert_int_equal(cake_keyspace_copy(node_at(&voting, 2), &options, NULL), CAKE_ENOTFOUND);
     assert_int_equal(put(&voting, 1, "old", "kept", 1), 0);
     assert_int_equal(put(&voting, 1, "old", "gone", 1), 0);
-    options.is_canceled = delete_during_copy;
+    options.is_canceled = cancel_during_copy;
     options.arg = store_at(&voting, 2);
-    assert_int_equal(cake_keyspace_copy(node_at(&voting, 2), &options, NULL), CAKE_ECONFLICT);
+    assert_int_equal(cake_keyspace_copy(node_at(&voting, 2), &options, NULL), CAKE_ECANCELED);
+    assert_int_equal(cake_store_del(store_at(&voting, 1), "old", cake_key_str("gone"), CAKE_QUORUM), 0);
     assert_int_equal(stamp_of(&voting, 3, "new", "kept"), CAKE_EUNAVAILABLE);
     assert_int_equal(export_all(&voting, 1, chunks, NULL), 0); /* An unfinished copy does not prevent backups. */
     cake__buf_free(&chunks[0]);
@@ -353,7 +346,7 @@ int main(void)
         cmocka_unit_test(a_cluster_loads_only_the_backup_of_its_restore),
         cmocka_unit_test(cake_backup_includes_the_shards),
         cmocka_unit_test(a_copy_keeps_what_a_false_collection_tombstone_names),
-        cmocka_unit_test(a_copy_reports_a_delete_and_starts_again),
+        cmocka_unit_test(a_canceled_copy_starts_again),
         cmocka_unit_test(a_repeated_copy_keeps_a_write_that_has_raced_the_first_copy),
         cmocka_unit_test(a_node_with_an_outdated_plan_erases_no_keyspace),
         cmocka_unit_test(a_copy_to_the_same_name_moves_hidden_documents),

@@ -49,7 +49,8 @@
  *   PIPELINES         runs transactions inside a pipeline (resp/modes/consistent/formats/item.h), confirms the
  *                     reads of followers (group/executor/replica_reads.h), and applies the effect COPY
  *   CROSS_SHARD       runs any command across the shards of a database (resp/modes/consistent/formats/transcript.h)
- *   KEYSPACE_CHANGES  reads format 3 of the plan (store/sharding/plan.h), and the sizes of shards in a survey */
+ *   KEYSPACE_CHANGES  reads format 3 of the plan (store/sharding/plan.h), and the sizes of shards in a survey
+ *   READ_BARRIERS     answers read barriers (store/reading/barrier.h), and runs them for forwarded requests */
 #define CAKE__FEATURES(X)                                                                                              \
     X(TELLS, 0, "versions")                                                                                            \
     X(SETTLES, 1, "settling")                                                                                          \
@@ -75,7 +76,8 @@
     X(SETTINGS, 36, "cluster settings")                                                                                \
     X(PIPELINES, 37, "mixed pipelines and reads on followers")                                                         \
     X(CROSS_SHARD, 38, "commands and scripts across shards")                                                           \
-    X(KEYSPACE_CHANGES, 39, "changes and deletions of sharded keyspaces")
+    X(KEYSPACE_CHANGES, 39, "changes and deletions of sharded keyspaces")                                              \
+    X(READ_BARRIERS, 40, "consistency levels for scans and types")
 
 typedef enum cake__feature {
 #define CAKE__FEATURE_ENUM(name, bit, text) CAKE__FEATURE_##name = (bit),

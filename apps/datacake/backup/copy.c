@@ -68,12 +68,13 @@ static int move_hidden_documents(const args_t *args, char *path)
 
 int keyspace_copy(const args_t *args)
 {
-    uint64_t shards = 0, replicas = 0;
+    uint64_t shards = 0, replicas = 0, idle_s = 0;
     if (args->operand_count != 3)
         return fail(args, EXIT_USAGE, "copy requires two names: datacake keyspace copy FROM TO");
     if (args_has(args, "timeout"))
         return fail(args, EXIT_USAGE, "a copy has no time limit; leave out --timeout");
-    if (args_number(args, "shards", 1, 1024, &shards) != 0 || args_number(args, "replicas", 1, 7, &replicas) != 0)
+    if (args_number(args, "shards", 1, 1024, &shards) != 0 || args_number(args, "replicas", 1, 7, &replicas) != 0 ||
+        args_number(args, "until-idle", 1, 3600, &idle_s) != 0)
         return EXIT_USAGE;
     text_t path = TEXT_INIT(0);
     text_printf(&path, "/cluster/copy?shards=%u&replicas=%u&confirm=%d&from=", (unsigned)shards, (unsigned)replicas,
@@ -81,6 +82,8 @@ int keyspace_copy(const args_t *args)
     percent_encode(&path, args->operands[1], strlen(args->operands[1]));
     text_add(&path, "&to=");
     percent_encode(&path, args->operands[2], strlen(args->operands[2]));
+    if (idle_s != 0) /* A node of version 0.4.0 rejects this parameter. */
+        text_printf(&path, "&idle_ms=%llu", (unsigned long long)idle_s * 1000);
     const int status = path.failed                                         ? fail(args, EXIT_OTHER, "out of memory")
                        : strcmp(args->operands[1], args->operands[2]) == 0 ? move_hidden_documents(args, path.data)
                                                                            : request_copy(args, path.data);

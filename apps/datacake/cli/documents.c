@@ -29,6 +29,14 @@
             "all. Default: quorum."                                                                                    \
     }
 
+#define READ_LEVEL_FLAG                                                                                                \
+    {                                                                                                                  \
+        "consistency", "LEVEL",                                                                                        \
+            "Reads from as many replicas as this consistency level requires: none, one, two, three, quorum, "          \
+            "local_quorum, "                                                                                           \
+            "each_quorum or all. Default: only the serving replica's copy is read."                                    \
+    }
+
 #define COLLECTION_FLAGS                                                                                               \
     {"map", "KEY", "Operates on the fields of the map with this key, instead of on documents."},                       \
         {"set", "KEY", "Operates on the members of the set with this key, instead of on documents."},                  \
@@ -65,13 +73,7 @@ static const flag_t delete_flags[] = {
     {NULL, NULL, NULL},
 };
 static const flag_t read_flags[] = {
-    {"consistency", "LEVEL",
-     "Reads from as many replicas as this consistency level requires: none, one, two, three, quorum, local_quorum, "
-     "each_quorum or all. Applies only to documents, not to collections. Default: only this node's copy is read."},
-    COLLECTION_FLAGS,
-    ESCAPED_FLAG,
-    CLIENT_FLAGS,
-    {NULL, NULL, NULL},
+    READ_LEVEL_FLAG, COLLECTION_FLAGS, ESCAPED_FLAG, CLIENT_FLAGS, {NULL, NULL, NULL},
 };
 static const flag_t list_flags[] = {
     COLLECTION_FLAGS,
@@ -83,6 +85,7 @@ static const flag_t list_flags[] = {
     {"kind", "KIND",
      "Lists the keys of another data type instead of documents: counters, maps, sets, sorted or lists."},
     {"json", NULL, "Prints one JSON object per line."},
+    READ_LEVEL_FLAG,
     CLIENT_FLAGS,
     {NULL, NULL, NULL},
 };
@@ -107,7 +110,9 @@ static const flag_t count_flags[] = {
     {"set", "N", "Sets the counter to N. Concurrent increments on other nodes are added on top of N."},
     {"delete", NULL, "Deletes the counter."},
     {"ttl", "TIME", "Sets the TTL of the counter, in seconds or with a unit (30m, 12h, 7d)."},
-    LEVEL_FLAG,
+    {"consistency", "LEVEL",
+     "Sets the consistency level: none, one, two, three, quorum, local_quorum, each_quorum or all. Default: quorum for "
+     "a write, and none for a read."},
     ESCAPED_FLAG,
     CLIENT_FLAGS,
     {NULL, NULL, NULL},
@@ -437,6 +442,10 @@ static int run_ls(const args_t *args)
         status = fail(
             args, EXIT_USAGE,
             "--kind must be counters, maps, sets, sorted or lists, and cannot be used with --map, --set or --sorted");
+    if (status == 0 && args_has(args, "consistency")) {
+        status = add_level(args, &path);
+        separator = '&';
+    }
     if (status == 0) {
         add_query(&path, &separator, "prefix", args_value(args, "prefix", NULL));
         add_after(&path, &separator, args_value(args, "after", NULL), is_json);
@@ -646,9 +655,6 @@ static int run_count(const args_t *args)
     if (status != 0)
         return status;
     snprintf(ttl, sizeof(ttl), "%llu", (unsigned long long)ttl_s);
-    if (level != NULL && strcmp(method, "GET") == 0)
-        return fail(args, EXIT_USAGE,
-                    "--consistency applies only to writes; a counter is always read from this node's copy");
     make_path(&path, "/counters/", args->operands[0]);
     add_key(args, &path, args->operands[1]);
     add_query(&path, &separator, "add", add);

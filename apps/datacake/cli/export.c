@@ -16,8 +16,8 @@ static const flag_t export_flags[] = {
      "have TTLs, use rdb for Redis 7.4 or later, and valkey for Valkey 9 or later. Default: ndjson."},
     {"db", "N", "Exports only database N to the RDB file. Default: all databases."},
     {"consistency", "LEVEL",
-     "With quorum, the export fails unless it has every write that a quorum has acknowledged. With none, "
-     "it reads any reachable copy. Default: quorum."},
+     "Sets the consistency level of the reads. With quorum, the export fails unless it has every write that a quorum "
+     "has acknowledged. With none, it reads any reachable copy. An RDB file allows only these two. Default: quorum."},
     CLIENT_FLAGS,
     REDIS_PORT_FLAGS,
     {NULL, NULL, NULL},
@@ -138,7 +138,7 @@ static int print_all(lines_export_t *export, const char *root, bool *has_path)
     response_t response;
     int err = request_listing(export, root, query, count_and_print, &response);
     if (err == 0 && export->level != NULL && rejects_parameter(&response)) {
-        if (strcmp(export->level, "quorum") == 0)
+        if (strcmp(export->level, "none") != 0)
             fail(args, 0, "warning: the node runs a version before 0.5.0, so the export may lack recent writes");
         export->level = NULL;
         response_free(&response);
@@ -208,12 +208,18 @@ static int run_export(const args_t *args)
 {
     static const char *const rdb_flags[] = {"db", "redis", "redis-ca", "redis-user", "redis-password", NULL};
     const char *format = args_value(args, "format", "ndjson"), *level = args_value(args, "consistency", "quorum");
-    if (strcmp(level, "quorum") != 0 && strcmp(level, "none") != 0)
-        return fail(args, EXIT_USAGE, "--consistency must be quorum or none, not \"%s\"", level);
+    const bool is_rdb = strcmp(format, "rdb") == 0 || strcmp(format, "valkey") == 0;
+    cake_consistency_t parsed;
+    if (cake_consistency_parse(level, &parsed) != 0)
+        return fail(args, EXIT_USAGE,
+                    "--consistency must be none, one, two, three, quorum, local_quorum, each_quorum or all, not \"%s\"",
+                    level);
+    if (is_rdb && parsed != CAKE_QUORUM && parsed != CAKE_NONE)
+        return fail(args, EXIT_USAGE, "--consistency must be quorum or none for an RDB file, not \"%s\"", level);
     if (args_has(args, "registers") && (strcmp(format, "ndjson") != 0 || strcmp(level, "quorum") != 0))
         return fail(args, EXIT_USAGE,
                     "registers are read from a quorum, as JSON lines; omit --format and --consistency");
-    if (strcmp(format, "rdb") == 0 || strcmp(format, "valkey") == 0)
+    if (is_rdb)
         return export_rdb_run(args, strcmp(format, "valkey") == 0, strcmp(level, "quorum") == 0);
     if (strcmp(format, "ndjson") != 0)
         return fail(args, EXIT_USAGE, "--format must be ndjson, rdb or valkey, not \"%s\"", format);

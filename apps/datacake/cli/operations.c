@@ -321,6 +321,8 @@ static int run_keyspace(const args_t *args)
     const char *name = args->operands[1];
     if (strcmp(args->operands[0], "copy") == 0)
         return keyspace_copy(args);
+    if (args_has(args, "until-idle"))
+        return fail(args, EXIT_USAGE, "--until-idle applies only to copy");
     for (size_t i = 0; i < sizeof actions / sizeof actions[0] && args->operand_count == 2; i++) {
         if (strcmp(args->operands[0], actions[i].verb) != 0)
             continue;
@@ -369,8 +371,9 @@ static const flag_t keyspace_flags[] = {
      "The number of nodes that store each shard, from 1 to 7. create and alter also accept a number for each data "
      "center, as in east=3,west=3. Default: 3."},
     {"confirm", NULL,
-     "Accepts a copy even if its source has changed meanwhile, or its target awaits a restore. Lets "
+     "Accepts a copy even if it has missed changes of its source, or its target awaits a restore. Lets "
      "alter proceed while shards are moving."},
+    {"until-idle", "SECONDS", "Makes copy follow the changes of FROM until FROM has not changed for this time."},
     OPERATION_FLAGS,
     {NULL, NULL, NULL},
 };
@@ -428,7 +431,7 @@ const command_t keyspace_command = {
         "alter changes the number of replicas while the keyspace keeps serving. delete erases the keyspace with\n"
         "all its data on all nodes, and cannot be undone.\n\n"
         "copy creates TO if necessary, and fills it with the documents, counters, collections and TTLs of\n"
-        "FROM. Pause the writes to FROM first. TO rejects all requests until the copy is verified. If FROM and\n"
+        "FROM, which may keep changing. TO rejects all requests until the copy has finished. If FROM and\n"
         "TO are equal, each node moves the documents that it stored before it knew that TO is sharded.",
     .flags = keyspace_flags,
     .run = run_keyspace,

@@ -29,15 +29,16 @@ static const char *const list_queries[] = {"prefix", "after", "limit", "values",
 static const char *const kv_queries[] = {"prefix", "after", "limit", "values", "consistency", "export", "local", NULL};
 static const char *const scan_queries[] = {"prefix", "after", "limit", "values", "export", NULL};
 static const char *const unlisted_queries[] = {"prefix", "without_lists", "consistency", NULL};
-static const char *const item_queries[] = {"after", "limit", NULL};
-static const char *const member_queries[] = {"prefix", "after", "limit", NULL};
-static const char *const score_queries[] = {"least", "most", "skip", "limit", "descending", NULL};
+static const char *const item_queries[] = {"after", "limit", "consistency", NULL};
+static const char *const member_queries[] = {"prefix", "after", "limit", "consistency", NULL};
+static const char *const register_queries[] = {"prefix", "after", "limit", NULL};
+static const char *const score_queries[] = {"least", "most", "skip", "limit", "descending", "consistency", NULL};
 static const char *const watch_queries[] = {"after", "values", "by_shard", "local", NULL};
 static const char *const prefix_queries[] = {"prefix", NULL};
 static const char *const convert_queries[] = {"db", "from", "to", "old_keys", NULL};
 static const char *const load_queries[] = {"chunk", "load", NULL};
 static const char *const fence_queries[] = {"claim", "finish", NULL};
-static const char *const copy_queries[] = {"from", "to", "shards", "replicas", "confirm", "node", NULL};
+static const char *const copy_queries[] = {"from", "to", "shards", "replicas", "confirm", "idle_ms", "node", NULL};
 static const char *const node_queries[] = {"node", NULL};
 static const char *const check_queries[] = {"db", "seconds", NULL};
 static const char *const wait_queries[] = {"wait", NULL};
@@ -59,7 +60,12 @@ static const char *const group_queries[] = {"prefix", "unhealthy", NULL};
      .body = kv_take_body,                                                                                             \
      .finish = kv_change,                                                                                              \
      .end = counters_end},                                                                                             \
-        {.path = root "/{}/{}/{}", .collection = kind, .method = METHOD_GET, .finish = kv_get, .end = counters_end},   \
+        {.path = root "/{}/{}/{}",                                                                                     \
+         .collection = kind,                                                                                           \
+         .method = METHOD_GET,                                                                                         \
+         .queries = read_queries,                                                                                      \
+         .finish = kv_get,                                                                                             \
+         .end = counters_end},                                                                                         \
         {.path = root "/{}/{}/{}",                                                                                     \
          .collection = kind,                                                                                           \
          .method = METHOD_DELETE,                                                                                      \
@@ -305,7 +311,7 @@ const route_t http_routes[] = {
      .finish = consistent_change},
     {.path = "/registers/{}",
      .method = METHOD_GET,
-     .queries = member_queries,
+     .queries = register_queries,
      .begin = acceptors_begin,
      .finish = register_list_keys},
     {.path = "/registers/{}/{}",
@@ -399,7 +405,11 @@ const route_t http_routes[] = {
     GROUP_OPERATION_ROUTE("/groups/delete", groups_delete),
     GROUP_OPERATION_ROUTE("/groups/keep", groups_keep),
     GROUP_OPERATION_ROUTE("/groups/snapshot", groups_snapshot),
-    {.path = "/counters/{}/{}", .method = METHOD_GET, .finish = counters_finish, .end = counters_end},
+    {.path = "/counters/{}/{}",
+     .method = METHOD_GET,
+     .queries = read_queries,
+     .finish = counters_finish,
+     .end = counters_end},
     {.path = "/counters/{}/{}",
      .method = METHOD_POST,
      .queries = add_queries,

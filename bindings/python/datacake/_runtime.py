@@ -47,7 +47,7 @@ class Runtime:
         self.abandoned_holds: set[threading.Thread] = set()  # These threads may have to release a lock.
         self._id = node_id
         self._logged_failure = ""
-        self._types: dict[bytes, Any] = {}
+        self._types: dict[tuple[bytes, int], Any] = {}
         self._courier = threading.Thread(target=self._carry, name=f"datacake-{node_id}", daemon=True)
         # Handlers have a thread of their own: who waits for the courier may have the lock of one.
         self._lines: queue.SimpleQueue[Letter | None] = queue.SimpleQueue()
@@ -139,10 +139,10 @@ class Runtime:
         finally:
             lib.cake_doc_free(doc[0])
 
-    def rows(self, function: str, *arguments: Any, max_bytes: int = 0) -> list[Letter]:
+    def rows(self, function: str, *arguments: Any, max_bytes: int = 0, last: tuple[Any, ...] = ()) -> list[Letter]:
         page = ffi.new("page_t *", {"max_bytes": max_bytes})
         try:
-            self.call(function, *arguments, page)
+            self.call(function, *arguments, page, *last)
             rows, row = [], page.newest
             while row:
                 rows.append(_c.read_letter(row))
@@ -151,16 +151,17 @@ class Runtime:
         finally:
             lib.page_clear(page)
 
-    async def types(self, keyspace: bytes) -> Any:
+    async def types(self, keyspace: bytes, read_level: int) -> Any:
         """The handle of a keyspace's counters, maps and sets. The node frees it."""
         def open_types() -> None:
             types = ffi.new("cake_types_t **")
-            self.call("types_open", self.store, keyspace, ffi.NULL, types)
-            self._types.setdefault(keyspace, types[0])
+            options = _c.sized("cake_types_options_t", read_level=read_level)
+            self.call("types_open", self.store, keyspace, options, types)
+            self._types.setdefault((keyspace, read_level), types[0])
 
-        if keyspace not in self._types:
+        if (keyspace, read_level) not in self._types:
             await briefly(open_types)
-        return self._types[keyspace]
+        return self._types[keyspace, read_level]
 
     def _carry(self) -> None:
         while pointer := lib.mailbox_take(self.mailbox):

@@ -367,7 +367,7 @@ class Keyspace(_Mapping[V]):
     """A named set of documents, of which every node has a copy unless the keyspace is sharded.
 
     Get a keyspace from :meth:`Node.keyspace`. If two nodes write the same key, the write with the later timestamp wins
-    on all nodes. Reads use this node's copy, unless you pass a consistency level to :meth:`entry`.
+    on all nodes. Reads use this node's copy, unless the keyspace has a ``read_level``.
 
     A key is 1 to 511 bytes long in UTF-8. The counters and collections of a keyspace do not appear among its keys.
     ``datacake.Keyspace`` is a mutable mapping; ``datacake.aio.Keyspace`` has only the methods.
@@ -379,7 +379,7 @@ class Keyspace(_Mapping[V]):
         """Return the value of ``key`` with its version and expiry time, or ``None`` if the key does not exist.
 
         :param level: The consistency level of the read. The newest value among that many replicas is returned. Default:
-            only this node's copy is read.
+            the ``read_level`` of the keyspace.
         """
         return block(self._aio.entry(key, level=level))
 

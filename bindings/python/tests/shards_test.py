@@ -46,9 +46,10 @@ class ShardsTest(unittest.TestCase):
         with Node(1, data_center="east") as first, Node(2, seeds=[first.address], data_center="west") as second:
             first.wait_ready(2, timeout=PATIENCE)
             first.keyspace("old")["key"] = b"value"
-            first.copy_keyspace("old", "orders", shards=2, replicas=1)
+            first.copy_keyspace("old", "orders", shards=2, replicas=1, until_idle=0.1)
             self.assertEqual(second.keyspace("orders")["key"], b"value")
-            self.assertRaisesRegex(datacake.ConflictError, "already has documents", first.copy_keyspace, "old", "orders")
+            with self.assertRaisesRegex(datacake.ConflictError, "already has documents"):
+                first.copy_keyspace("old", "orders")
             with self.assertRaisesRegex(datacake.NotEnoughNodesError, "data center west, which has 1 node"):
                 first.alter_keyspace("orders", replicas={"west": 2})
             first.alter_keyspace("orders", replicas={"east": 1, "west": 1}, confirm=True)

@@ -1,13 +1,22 @@
-/* copy_keyspace.c implements cake_keyspace_copy. The target serves nothing until it equals the source, so a failed copy
- * leaves no partial keyspace, and the next attempt starts from an empty target. */
+/* copy_keyspace.c implements cake_keyspace_copy. The target serves nothing until the copy has finished, so a failed copy
+ * leaves no partial keyspace, and the next attempt starts from an empty target.
+ *
+ *     copy the pages ──▶ follow the changes ──▶ compare, if the source is idle ──▶ open the target
+ *
+ * A mirror (mirror.h) applies the changes of the source during all these steps. */
 #include <datacake/backup.h>
 
-#include "cluster/transfer.h"
+#include <stdio.h>
+
+#include "cluster/mirror.h"
 #include "store/documents/keyspace.h"
 #include "store/sharding/lineage.h"
 
 #define EXPIRY_MARGIN_MS 10000u
 #define IDLE_TRIES       500u
+#define IDLE_MS          1000u  /* A source that has changed is compared after this time without a change. */
+#define FOLLOW_MS        60000u /* Without idle_ms, a copy works off a backlog of changes for at most this long. */
+#define COMPARISONS      3u     /* A difference may stem from a change that the watch has not reported yet. */
 
 typedef struct {
     cake__transfer_t transfer;
@@ -17,6 +26,7 @@ typedef struct {
     cake__planned_keyspace_t existing; /* The target had this definition before the copy, or the member is zeroed. */
     uint64_t load;
     const char *local; /* If `source` is NULL, the copy reads the local keyspace with this name. */
+    cake__mirror_t mirror;
 } copy_t;
 
 /* Reads the target or the source as of now, and adds to *tally. CAKE__PAGE_READ also writes each page to the target. */
@@ -32,6 +42,7 @@ static int walk(copy_t *copy, bool is_target, cake__page_verb_t verb, uint64_t l
                                   is_target ? copy->load : 0, verb, &pager);
         if (err == 0 && verb == CAKE__PAGE_READ)
             err = cake__transfer_write(transfer, copy->target, copy->load, cake__buf_slice(&pager.records));
+        err = err != 0 ? err : cake__mirror_apply(&copy->mirror, copy->target, copy->load);
         i += pager.is_at_end;
         pager.after_len = pager.is_at_end ? 0 : pager.after_len;
     }
@@ -176,43 +187,111 @@ static int empty_target(copy_t *copy)
     return err != 0 ? err : cake__transfer_empty(transfer, copy->target, copy->load);
 }
 
-/* Records that may expire during the comparison are left out of it. Only their timestamps can reveal a write. */
-static int compare(copy_t *copy, uint64_t started_ms, cake_hlc_t started, const cake__page_tally_t *copied)
+/* Applies changes until the source has been idle for idle_ms, and sets *is_idle then. Unless the caller has asked to
+ * wait for that, the function also returns when the source keeps changing. */
+static int follow(copy_t *copy, uint64_t idle_ms, bool *is_idle)
 {
-    cake__transfer_t *transfer = &copy->transfer;
-    const uint64_t now_ms = cake__max_u64(cake__wall_ms(transfer->node->env), started_ms);
-    const uint64_t lasting_ms = now_ms + 3 * (now_ms - started_ms) + EXPIRY_MARGIN_MS;
-    cake__page_tally_t source, target;
+    cake__mirror_t *mirror = &copy->mirror;
+    cake_env_t *env = copy->transfer.node->env;
+    const uint64_t started_ns = cake__now_ns(env);
+    for (;;) {
+        int err = cake__mirror_apply(mirror, copy->target, copy->load);
+        const uint64_t now_ns = cake__now_ns(env), followed_ms = (now_ns - started_ns) / CAKE_NS_PER_MS;
+        *is_idle = (now_ns - mirror->changed_ns) / CAKE_NS_PER_MS >= idle_ms;
+        const bool gives_up =
+            copy->options.idle_ms == 0 && followed_ms >= (mirror->has_backlog ? FOLLOW_MS : 2 * IDLE_MS);
+        if (err != 0 || *is_idle || gives_up || mirror->has_gap)
+            return err;
+        if (!mirror->has_backlog && (err = cake__transfer_pause(&copy->transfer)) != 0)
+            return err;
+    }
+}
+
+/* Records that may expire during the comparison are left out of it. Reading the source took at most walk_ms. */
+static int compare(copy_t *copy, uint64_t walk_ms, bool *is_equal)
+{
+    const uint64_t lasting_ms = cake__wall_ms(copy->transfer.node->env) + 3 * walk_ms + EXPIRY_MARGIN_MS;
+    cake__page_tally_t source = {0}, target;
     int err = walk(copy, true, CAKE__PAGE_TALLY, lasting_ms, &target);
     err = err != 0 ? err : catch_up(copy);
     err = err != 0 ? err : walk(copy, false, CAKE__PAGE_TALLY, lasting_ms, &source);
-    if (err != 0)
-        return err;
-    const bool has_changed =
-        source.newest > started || source.lasting != target.lasting || source.digest != target.digest;
-    if (has_changed && !copy->options.confirm) {
-        transfer->outcome.needs_confirm = true;
-        return cake__outcome_say(
-            &transfer->outcome, CAKE_ECONFLICT,
-            "keyspace %s has changed during the copy (it has %llu records, and the copy has %llu), "
-            "so keyspace %s stays unavailable; pause all writes and copy again, or pass --confirm "
-            "to accept that the copy may lack such changes",
-            copy->options.from, (unsigned long long)source.records, (unsigned long long)target.records,
-            copy->options.to);
+    *is_equal = source.lasting == target.lasting && source.digest == target.digest;
+    return err;
+}
+
+typedef enum { VERIFIED, STILL_CHANGING, DIFFERENT } verdict_t;
+
+static int finish(copy_t *copy, uint64_t walk_ms, verdict_t *verdict)
+{
+    cake__mirror_t *mirror = &copy->mirror;
+    for (unsigned differences = 0, rounds = 1;; rounds++) {
+        const uint64_t idle_ms = mirror->changes > 0 || differences > 0 ? IDLE_MS : 0;
+        bool is_idle, is_equal = false;
+        int err = follow(copy, cake__max_u64(idle_ms, copy->options.idle_ms), &is_idle);
+        const uint64_t changes = mirror->changes;
+        if (err == 0 && (is_idle || mirror->has_gap))
+            err = compare(copy, walk_ms, &is_equal);
+        const bool is_changing = !mirror->has_gap && (!is_idle || mirror->changes != changes);
+        *verdict = is_changing ? STILL_CHANGING : is_equal ? VERIFIED : DIFFERENT;
+        differences += *verdict == DIFFERENT;
+        if (err != 0 || *verdict == VERIFIED || mirror->has_gap || differences == COMPARISONS ||
+            (is_changing && copy->options.idle_ms == 0 && (!is_idle || rounds >= COMPARISONS)))
+            return err;
+        if (*verdict == DIFFERENT)
+            mirror->changed_ns = cake__now_ns(copy->transfer.node->env);
     }
-    err = cake__transfer_open(transfer, copy->target, copy->load);
-    return err != 0 ? err
-                    : cake__outcome_say(&transfer->outcome, 0, "copied %llu records from keyspace %s to keyspace %s%s",
-                                        (unsigned long long)copied->records, copy->options.from, copy->options.to,
-                                        has_changed ? ", but the source has changed meanwhile, so the copy may differ"
-                                                    : ", and verified them");
+}
+
+static int open_target(copy_t *copy, uint64_t records, verdict_t verdict)
+{
+    static const char *const endings[] = {
+        [VERIFIED] = ", and verified them",
+        [STILL_CHANGING] = ", but the source is still changing, so the copy lacks its latest writes; to switch clients "
+                           "without a loss, copy with --until-idle",
+        [DIFFERENT] = ", but the source has changed meanwhile, so the copy may differ"};
+    cake__transfer_t *transfer = &copy->transfer;
+    if (verdict == DIFFERENT && !copy->options.confirm) {
+        transfer->outcome.needs_confirm = true;
+        return cake__outcome_say(&transfer->outcome, CAKE_ECONFLICT,
+                                 "the copy has missed changes of keyspace %s, so keyspace %s stays unavailable; copy "
+                                 "again, or pass --confirm to accept that the copy may differ",
+                                 copy->options.from, copy->options.to);
+    }
+    char changes[64] = "";
+    if (copy->mirror.changes > 0)
+        (void)snprintf(changes, sizeof changes, " and %llu concurrent changes",
+                       (unsigned long long)copy->mirror.changes);
+    const int err = cake__transfer_open(transfer, copy->target, copy->load);
+    return err != 0
+               ? err
+               : cake__outcome_say(&transfer->outcome, 0, "copied %llu records%s from keyspace %s to keyspace %s%s",
+                                   (unsigned long long)records, changes, copy->options.from, copy->options.to,
+                                   endings[verdict]);
+}
+
+/* The mirror opens first, so that it reports every write that the pages lack. */
+static int fill_target(copy_t *copy)
+{
+    cake_env_t *env = copy->transfer.node->env;
+    const uint64_t started_ns = cake__now_ns(env);
+    cake__page_tally_t copied = {0};
+    verdict_t verdict = DIFFERENT;
+    int err = cake__mirror_open(&copy->mirror, &copy->transfer, copy->options.from);
+    err = err != 0 ? err : walk(copy, false, CAKE__PAGE_READ, 0, &copied);
+    const uint64_t walk_ms = (cake__now_ns(env) - started_ns) / CAKE_NS_PER_MS;
+    if (err == 0 && copy->options.idle_ms != 0)
+        cake__log(copy->transfer.store->log, CAKE_LOG_INFO,
+                  "keyspace %s has been copied to keyspace %s, and the copy now follows its changes until it is idle",
+                  copy->options.from, copy->options.to);
+    err = err != 0 ? err : finish(copy, walk_ms, &verdict);
+    cake__mirror_close(&copy->mirror);
+    return err != 0 ? err : open_target(copy, copied.records, verdict);
 }
 
 static int run_copy(cake__transfer_t *transfer)
 {
     copy_t *copy = CAKE_CONTAINER_OF(transfer, copy_t, transfer);
     cake_env_t *env = transfer->node->env;
-    cake__page_tally_t copied;
     copy->target = cake__sharded_find(transfer->store, cake__slice_str(copy->options.to));
     if (strcmp(copy->options.from, copy->options.to) == 0)
         return move_hidden(copy);
@@ -223,13 +302,9 @@ static int run_copy(cake__transfer_t *transfer)
          cake__run_on_loop(env, find_source, copy) != 0))
         return cake__outcome_say(&transfer->outcome, CAKE_ENOTFOUND, "keyspace %s does not exist, or is empty",
                                  copy->options.from);
-    const uint64_t started_ms = cake__wall_ms(env);
-    const cake_hlc_t started =
-        cake__max_u64(cake_hlc_from_parts(started_ms + 1, 0), cake_clock_last(cake_node_clock(transfer->node)));
     err = err != 0 ? err : create_target(copy);
     err = err != 0 ? err : empty_target(copy);
-    err = err != 0 ? err : walk(copy, false, CAKE__PAGE_READ, 0, &copied);
-    return err != 0 ? err : compare(copy, started_ms, started, &copied);
+    return err != 0 ? err : fill_target(copy);
 }
 
 int cake_keyspace_copy(cake_node_t *node, const cake_copy_options_t *options, cake_cluster_outcome_t *outcome)

@@ -235,7 +235,9 @@ int cake__want(cake__held_t *keyspace, uint16_t node_id, const cake__context_t *
     if (want == NULL)
         return CAKE_ENOMEM;
     const bool is_listed = kind == CAKE__WANT_LISTED || kind == CAKE__WANT_FORCED;
-    want->is_forced |= kind == CAKE__WANT_FORCED || kind == CAKE__WANT_COPY;
+    want->is_forced |= kind == CAKE__WANT_FORCED || kind == CAKE__WANT_COPY || kind == CAKE__WANT_URGENT;
+    if (kind == CAKE__WANT_URGENT && want->state == CAKE__WANT_WAITING && want->failures == 0)
+        postpone(want, 0);
     want->source->listed_count += is_listed && !want->is_listed;
     want->is_listed |= is_listed;
     int err = is_listed ? cake__context_join(&want->listed, context) : 0;

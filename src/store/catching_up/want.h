@@ -103,7 +103,8 @@ typedef enum cake__want_kind {
     CAKE__WANT_TOLD,   /* the peer has said by itself what it has */
     CAKE__WANT_LISTED, /* it was asked for all that it has */
     CAKE__WANT_FORCED, /* the same, and a session is run even if nothing is lacking */
-    CAKE__WANT_COPY    /* A session runs in any case, because it is the first one of a shard. */
+    CAKE__WANT_COPY,   /* A session runs in any case, because it is the first one of a shard. */
+    CAKE__WANT_URGENT  /* A read waits, so the session does not wait for the nodes that have made the writes. */
 } cake__want_kind_t;
 
 /* Catches up with a peer by a session, unless our context covers its context after delay_ms. */

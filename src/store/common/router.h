@@ -43,9 +43,9 @@ typedef struct cake__router {
     struct cake__sharded *(*find)(const cake_store_t *store, cake_slice_t name);
     /* Starts a call on single documents. Returns 0, CAKE_EBUSY or CAKE_ENOMEM. */
     int (*call_keys)(struct cake__sharded *keyspace, const cake__keyed_call_t *call);
-    /* Works like cake_store_scan. If a shard fails, `why` names it and the cause. */
-    int (*scan)(struct cake__sharded *keyspace, const cake_scan_t *range, cake_doc_fn fn, void *arg,
-                char why[CAKE__SHARD_TEXT_MAX]);
+    /* Works like cake_store_scan_at. If a shard fails, `why` names it and the cause. */
+    int (*scan)(struct cake__sharded *keyspace, const cake_scan_t *range, cake_consistency_t level, cake_doc_fn fn,
+                void *arg, char why[CAKE__SHARD_TEXT_MAX]);
     /* Pins the shard with this key, so that its copy is not erased, and stores the name of that copy. Returns NULL
      * unless this node is a voter of the shard. */
     struct cake__store_shard *(*pin_key)(struct cake__sharded *keyspace, cake_slice_t key, cake_slice_t *name);

@@ -11,6 +11,7 @@
 #include "store/documents/lane.h"
 #include "store/documents/lease.h"
 #include "store/documents/wipe.h"
+#include "store/reading/barrier.h"
 #include "store/store.h"
 #include "store/writing/write.h"
 
@@ -658,28 +659,37 @@ static int scan_unsharded(cake_store_t *store, const char *keyspace, const cake_
     return scan_anywhere(&scan);
 }
 
-int cake_store_scan_explained(cake_store_t *store, const char *keyspace, const cake_scan_t *range, cake_doc_fn fn,
-                              void *arg, char *why, size_t why_size)
+int cake_store_scan_at(cake_store_t *store, const char *keyspace, const cake_scan_t *range, cake_consistency_t level,
+                       cake_doc_fn fn, void *arg, char *why, size_t why_size)
 {
     static const cake_scan_t everything = {0};
     char text[CAKE__SHARD_TEXT_MAX];
     text[0] = '\0';
     range = range == NULL ? &everything : range;
-    bool is_whole = fn != NULL && is_there(range->prefix) && is_there(range->after);
+    bool is_whole =
+        fn != NULL && is_there(range->prefix) && is_there(range->after) && cake_consistency_name(level) != NULL;
     int err = is_whole ? check(store, keyspace, NULL, 0) : CAKE_EINVAL;
     if (err == 0)
         err = cake__store_enter(store);
     if (err == 0) {
         struct cake__sharded *sharded = find_sharded(store, keyspace);
-        err = sharded != NULL ? store->router->scan(sharded, range, fn, arg, text)
-                              : scan_unsharded(store, keyspace, range, fn, arg);
-        if (text[0] != '\0')
+        if (sharded != NULL)
+            err = store->router->scan(sharded, range, level, fn, arg, text);
+        else if ((err = cake__read_barrier_wait(store, cake__slice_str(keyspace), level, text)) == 0)
+            err = scan_unsharded(store, keyspace, range, fn, arg);
+        if (sharded != NULL && text[0] != '\0')
             cake__store_note_failure(store, &(cake_result_t){.err = err, .message = text});
         cake__store_leave(store);
     }
     if (why != NULL && why_size > 0)
         (void)snprintf(why, why_size, "%s", text);
     return err;
+}
+
+int cake_store_scan_explained(cake_store_t *store, const char *keyspace, const cake_scan_t *range, cake_doc_fn fn,
+                              void *arg, char *why, size_t why_size)
+{
+    return cake_store_scan_at(store, keyspace, range, CAKE_NONE, fn, arg, why, why_size);
 }
 
 int cake_store_scan(cake_store_t *store, const char *keyspace, const cake_scan_t *range, cake_doc_fn fn, void *arg)

@@ -3,6 +3,7 @@
 #include "store/documents/keyspace.h"
 #include "store/frontend.h"
 #include "store/reading/read.h"
+#include "store/reading/read_at.h"
 #include "store/replicas/settle.h"
 #include "store/common/router.h"
 #include "store/wire/wire.h"
@@ -16,7 +17,7 @@ typedef struct {
     struct cake__store_shard *shard; /* The shard is pinned, unless it is NULL. */
     cake_id_t id;
     uint32_t told; /* by what this node counted when it began to read (settle.h) */
-    bool was_outside, is_known;
+    bool was_outside, is_known, is_barrier;
     int err;
     cake__buf_t out;
 } answering_t;
@@ -37,29 +38,9 @@ static void run_answering(void *arg)
             : cake__fetch_newest(answering->store, answering->keyspace, &answering->id, on_asked_row, answering);
 }
 
-static void end_answering(void *arg);
-
-static void begin_answering(answering_t *answering)
+static void send_answer(answering_t *answering)
 {
-    answering->told = cake__settle_told(answering->store);
-    answering->was_outside = cake__settle_is_outside(answering->store);
-    answering->is_known = false;
-    cake__buf_clear(&answering->out);
-    answering->work = (cake_work_t){.run = run_answering, .done = end_answering, .arg = answering};
-    cake__store_read(answering->store, answering->keyspace, &answering->work);
-}
-
-/* The hail says what the answer stands for. A row that was read before this node had caught up stands for less. */
-static void end_answering(void *arg)
-{
-    answering_t *answering = arg;
     cake_store_t *store = answering->store;
-    bool is_same =
-        answering->told == cake__settle_told(store) && answering->was_outside == cake__settle_is_outside(store);
-    if (answering->err == 0 && !is_same) {
-        begin_answering(answering);
-        return;
-    }
     cake__buf_t head;
     cake__buf_init(&head, store->alloc);
     cake__put_hail(store, &head);
@@ -77,6 +58,36 @@ static void end_answering(void *arg)
     cake__buf_free(&head);
     cake__buf_free(&answering->out);
     cake__free(store->alloc, answering);
+}
+
+static void end_answering(void *arg);
+
+static void begin_answering(answering_t *answering)
+{
+    answering->told = cake__settle_told(answering->store);
+    answering->was_outside = cake__settle_is_outside(answering->store);
+    answering->is_known = false;
+    cake__buf_clear(&answering->out);
+    if (answering->is_barrier) {
+        cake__barrier_put_context(answering->store, answering->keyspace, &answering->out);
+        send_answer(answering);
+        return;
+    }
+    answering->work = (cake_work_t){.run = run_answering, .done = end_answering, .arg = answering};
+    cake__store_read(answering->store, answering->keyspace, &answering->work);
+}
+
+/* The hail says what the answer stands for. A row that was read before this node had caught up stands for less. */
+static void end_answering(void *arg)
+{
+    answering_t *answering = arg;
+    cake_store_t *store = answering->store;
+    bool is_same =
+        answering->told == cake__settle_told(store) && answering->was_outside == cake__settle_is_outside(store);
+    if (answering->err == 0 && !is_same)
+        begin_answering(answering);
+    else
+        send_answer(answering);
 }
 
 /* A member of a shard answers only while its responses count, because it may otherwise have deleted documents. */
@@ -111,8 +122,9 @@ void cake__handle_read(cake_rpc_call_t *call, void *arg)
         cake_slice_t key = cake__get_string(&reader, CAKE_KEY_MAX);
         if (cake__is_shard_keyspace(answering->keyspace))
             hear_plan(store, &hail, &reader);
+        answering->is_barrier = key.len == 0;
         bool is_valid = cake__reader_done(&reader) && cake__is_name(answering->keyspace, CAKE_KEYSPACE_NAME_MAX) &&
-                        cake__key_id(key, &answering->id) == 0;
+                        (answering->is_barrier || cake__key_id(key, &answering->id) == 0);
         err = is_valid ? pin_shard(store, answering) : CAKE_EPARSE;
     }
     if (err != 0) {

@@ -21,6 +21,7 @@
  * A read of a shard asks its members instead (common/replica_set.h), and starts again if the layout changes.
  *
  *   read    hail, keyspace string, key string        answer  hail, is_known u8, (actor u64, operation)?
+ *           A barrier (barrier.h) has an empty key, and its answer has a causal context in place of the operation.
  *           For a shard, both end with the version of the sender's plan as a varint. */
 #include "crdt/clearing.h"
 #include "node/identity.h"
@@ -32,8 +33,10 @@
 #include "store/documents/lane.h"
 #include "store/documents/stamps.h"
 #include "store/documents/task.h"
+#include "store/reading/barrier.h"
 #include "store/reading/read.h"
 #include "store/reading/read_at.h"
+#include "store/replicas/features.h"
 #include "store/replicas/join.h"
 #include "store/replicas/peers.h"
 #include "store/replicas/settle.h"
@@ -104,6 +107,8 @@ static void report(const cake__read_at_t *read, cake_result_t *result)
     char text[CAKE__SHARD_TEXT_MAX];
     if (result->err != 0 && result->err != CAKE_ENOTFOUND && read->quorum->explain != NULL)
         read->quorum->explain(read, result, text);
+    else if (result->err != 0 && cake__read_at_is_barrier(read))
+        cake__barrier_explain(read, result, text);
     read->done(result, read->arg);
 }
 
@@ -120,9 +125,9 @@ void cake__read_at_finish(cake__read_at_t *read, int err)
     store->env->ops->timer_cancel(store->env, &read->slow_timer);
     bool is_live =
         is_known && !read->best.record.is_tombstone && !cake__is_over(store, cake__value_expires_ms(&read->best.value));
-    if (err == 0 && !is_live)
+    if (err == 0 && !is_live && !cake__read_at_is_barrier(read))
         err = read->lacks_data ? CAKE_ENOTJOINED : CAKE_ENOTFOUND;
-    if (err == 0) {
+    if (err == 0 && is_live) {
         doc = cake__value_doc(store->alloc, &read->best.record, &read->best.value);
         err = doc == NULL ? CAKE_ENOMEM : 0;
     }
@@ -202,7 +207,8 @@ static void on_timeout(void *arg)
 
 /* ---- asking -------------------------------------------------------------------------------------------------------*/
 
-static int parse_answer(cake__read_at_t *read, size_t index, const cake_reply_t *reply)
+/* Returns 0, CAKE__BARRIER_WAITS or an error. */
+static int parse_answer(cake__read_at_t *read, size_t index, const cake_reply_t *reply, cake__context_t *context)
 {
     cake__reader_t reader;
     cake__hail_t hail;
@@ -218,6 +224,8 @@ static int parse_answer(cake__read_at_t *read, size_t index, const cake_reply_t 
     uint64_t actor = is_known ? cake__get_u64(&reader) : 0;
     if (is_known)
         cake__get_operation(&reader, actor, &record, &value);
+    if (err == 0 && cake__read_at_is_barrier(read))
+        err = is_known ? CAKE_EPARSE : cake__context_decode(context, &reader);
     if (err == 0 && read->shard != NULL)
         read->store->router->on_plan_heard(cake__peer_find(read->store, hail.node_id), cake__get_varint(&reader));
     if (err == 0 && !cake__reader_done(&reader))
@@ -226,6 +234,8 @@ static int parse_answer(cake__read_at_t *read, size_t index, const cake_reply_t 
         read->is_drifted = true;
         err = CAKE_EDRIFT; /* this node could not write a newer one */
     }
+    if (err == 0 && cake__read_at_is_barrier(read))
+        err = cake__barrier_await(read, index, context);
     return err != 0 ? err : take_answer(read, index, is_known ? &record : NULL, &value);
 }
 
@@ -236,16 +246,28 @@ static void lose(cake__read_at_t *read, size_t index)
     read->quorum->replace(read, index);
 }
 
+void cake__read_at_take_context(cake__read_at_t *read, size_t index, int err)
+{
+    if (err == 0 && take_answer(read, index, NULL, NULL) == 0)
+        check_over(read);
+    else
+        lose(read, index);
+}
+
 static void on_answered(cake_reply_t *reply, void *arg)
 {
     ask_t *ask = arg;
     cake__read_at_t *read = ask->read;
     if (!read->is_over && read->round == ask->round) {
         read->is_early |= cake_reply_err(reply) == CAKE_ENOTJOINED;
-        if (parse_answer(read, ask->index, reply) != 0)
-            lose(read, ask->index);
-        else
+        cake__context_t context;
+        cake__context_init(&context, read->store->alloc);
+        const int err = parse_answer(read, ask->index, reply, &context);
+        cake__context_free(&context);
+        if (err == 0)
             check_over(read);
+        else if (err != CAKE__BARRIER_WAITS)
+            lose(read, ask->index);
     }
     cake_reply_free(reply);
     cake__free(read->store->alloc, ask);
@@ -353,6 +375,11 @@ static void read_own_copy(cake__read_at_t *read)
     read->is_current = cake__read_at_takes_answer(read, store->settling->registry, cake__settle_is_outside(store));
     read->is_current &= !cake__join_delays(store, read->level);
     store->env->ops->timer_cancel(store->env, &read->slow_timer); /* belongs to the loop */
+    if (cake__read_at_is_barrier(read)) {
+        read->err = take_answer(read, 0, NULL, NULL);
+        on_local_read(read);
+        return;
+    }
     read->is_reading = true;
     read->work = (cake_work_t){.run = run_local, .done = on_local_read, .arg = read};
     cake__store_read(store, cake__read_at_keyspace(read), &read->work);
@@ -389,6 +416,8 @@ static void on_posted(void *arg)
         err = CAKE_EUNAVAILABLE; /* The stopped nodes may form a quorum, but the cluster continues without them. */
     if (err == 0 && !store->is_joined && read->level != CAKE_NONE)
         err = CAKE_ENOTJOINED;
+    if (err == 0 && cake__read_at_is_barrier(read) && !cake__replicas_may_be_asked(store, CAKE__FEATURE_READ_BARRIERS))
+        err = CAKE_EVERSION;
     const cake_slice_t name = cake__read_at_keyspace(read);
     const cake__held_t *copy = cake__is_shard_keyspace(name) ? cake__keyspace_get(store, name) : NULL;
     read->shard = copy != NULL ? copy->shard : NULL;
@@ -409,25 +438,12 @@ static void on_posted(void *arg)
     read_own_copy(read);
 }
 
-int cake_store_get_at_async(cake_store_t *store, const char *keyspace, cake_key_t key, cake_consistency_t level,
-                            cake_done_fn fn, void *arg)
+/* The caller has entered the store, and this function or on_posted leaves it. */
+static int start_read(cake_store_t *store, cake_slice_t name, cake_slice_t key, const cake_id_t *id,
+                      cake_consistency_t level, cake_done_fn fn, void *arg)
 {
-    cake_id_t id;
-    cake_slice_t name = cake__slice_str(keyspace == NULL ? "" : keyspace), slice = cake_key_slice(&key);
-    if (store == NULL || fn == NULL || cake_consistency_name(level) == NULL ||
-        !cake__is_name(name, CAKE_KEYSPACE_NAME_MAX) || cake__key_id(slice, &id) != 0)
-        return CAKE_EINVAL;
-    int err = cake__store_enter(store); /* on_posted leaves */
-    if (err != 0)
-        return err;
-    struct cake__sharded *sharded = cake__router_find(store, name);
-    if (sharded != NULL) {
-        err = store->router->call_keys(
-            sharded, &(cake__keyed_call_t){CAKE__FORWARD_GET_AT, &key, 1, level, .done = fn, .arg = arg});
-        cake__store_leave(store);
-        return err;
-    }
-    size_t size = sizeof(cake__read_at_t) + name.len + slice.len;
+    int err = 0;
+    size_t size = sizeof(cake__read_at_t) + name.len + key.len;
     cake__read_at_t *read = cake__call_new(store, &store->reading->bytes, size, &err);
     if (read == NULL) {
         cake__store_leave(store);
@@ -439,11 +455,12 @@ int cake_store_get_at_async(cake_store_t *store, const char *keyspace, cake_key_
     read->level = level;
     read->done = fn;
     read->arg = arg;
-    read->id = id;
+    read->id = *id;
     read->keyspace_len = name.len;
-    read->key_len = slice.len;
+    read->key_len = key.len;
     memcpy(read->names, name.data, name.len);
-    memcpy(read->names + name.len, slice.data, slice.len);
+    if (key.len > 0)
+        memcpy(read->names + name.len, key.data, key.len);
     read->timer = CAKE_TIMER_INIT(on_timeout, read);
     read->again_timer = CAKE_TIMER_INIT(on_again, read);
     read->slow_timer = CAKE_TIMER_INIT(on_slow, read);
@@ -451,6 +468,34 @@ int cake_store_get_at_async(cake_store_t *store, const char *keyspace, cake_key_
     __atomic_fetch_add(&store->reading->count, 1, __ATOMIC_RELAXED);
     store->env->ops->post(store->env, &read->post);
     return 0;
+}
+
+int cake__read_barrier(cake_store_t *store, cake_slice_t keyspace, cake_consistency_t level, cake_done_fn fn, void *arg)
+{
+    CAKE_ASSERT(level != CAKE_NONE && cake_consistency_name(level) != NULL);
+    const int err = cake__store_enter(store);
+    return err != 0 ? err : start_read(store, keyspace, cake__slice(NULL, 0), &(cake_id_t){0}, level, fn, arg);
+}
+
+int cake_store_get_at_async(cake_store_t *store, const char *keyspace, cake_key_t key, cake_consistency_t level,
+                            cake_done_fn fn, void *arg)
+{
+    cake_id_t id;
+    cake_slice_t name = cake__slice_str(keyspace == NULL ? "" : keyspace), slice = cake_key_slice(&key);
+    if (store == NULL || fn == NULL || cake_consistency_name(level) == NULL ||
+        !cake__is_name(name, CAKE_KEYSPACE_NAME_MAX) || cake__key_id(slice, &id) != 0)
+        return CAKE_EINVAL;
+    int err = cake__store_enter(store);
+    if (err != 0)
+        return err;
+    struct cake__sharded *sharded = cake__router_find(store, name);
+    if (sharded != NULL) {
+        err = store->router->call_keys(
+            sharded, &(cake__keyed_call_t){CAKE__FORWARD_GET_AT, &key, 1, level, .done = fn, .arg = arg});
+        cake__store_leave(store);
+        return err;
+    }
+    return start_read(store, name, slice, &id, level, fn, arg);
 }
 
 const char *cake__sync_quorum_failure(int err)

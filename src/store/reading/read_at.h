@@ -65,6 +65,11 @@ static inline cake_slice_t cake__read_at_keyspace(const cake__read_at_t *read)
     return cake__slice(read->names, read->keyspace_len);
 }
 
+static inline bool cake__read_at_is_barrier(const cake__read_at_t *read)
+{
+    return read->key_len == 0;
+}
+
 /* Drops one of the references that `running` counts, and frees the read with the last one. */
 void cake__read_at_release(cake__read_at_t *read);
 
@@ -72,6 +77,17 @@ void cake__read_at_release(cake__read_at_t *read);
 void cake__read_repair(cake__read_at_t *read);
 
 extern const cake__read_quorum_t cake__all_nodes_read; /* quorum.c */
+
+/* The next functions connect read_at.c and read_answer.c with barrier.c. */
+
+void cake__barrier_put_context(cake_store_t *store, cake_slice_t keyspace, cake__buf_t *out);
+/* Returns 0 if the local copy covers the context of the node at this index of read->asked, or an error. After
+ * CAKE__BARRIER_WAITS, *context is empty, and cake__read_at_take_context follows unless the round ends first. */
+#define CAKE__BARRIER_WAITS 1
+int cake__barrier_await(cake__read_at_t *read, size_t index, cake__context_t *context);
+void cake__read_at_take_context(cake__read_at_t *read, size_t index, int err);
+/* Works like `explain` of a replica set, for a barrier on an unsharded keyspace. */
+void cake__barrier_explain(const cake__read_at_t *read, cake_result_t *result, char text[CAKE__SHARD_TEXT_MAX]);
 
 /* The replica sets use the remaining functions. */
 

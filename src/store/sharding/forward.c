@@ -1,10 +1,12 @@
-/* forward.c implements forward.h.
+/* forward.c implements the origin's side of forward.h, and the messages.
  *
  *     message   hail, version varint, requests and replies, the last stamp      response   is_accepted u8
- *     request   kind and flags u8, ID u64, shard string, timeout varint, stamp limit u64, body string, age varint?
+ *     request   kind and flags u8, ID u64, shard string, timeout varint, stamp limit u64, body string, age varint?,
+ *               read level u8?
  *     reply     0 u8, ID u64, refusal u8 (the negated error or IS_BEHIND, or 0), body string
  *
- * Only a voter with the feature LINEAGES gets flags.
+ * Only a voter with the feature LINEAGES gets the first two flags. A voter that does not know HAS_LEVEL refuses the
+ * request, because the kind seems to be unknown.
  */
 #include "store/sharding/forward.h"
 
@@ -14,12 +16,12 @@
 #include "store/documents/stamps.h"
 #include "store/replicas/features.h"
 #include "store/replicas/peers.h"
+#include "store/sharding/forward_private.h"
 #include "store/sharding/poll.h"
 #include "store/sharding/route.h"
 #include "store/wire/wire.h"
 #include "rpc/rpc.h"
 
-#define REPLY_KIND    0u
 #define MESSAGE_BYTES (1u << 20) /* A message of this size takes no further request or reply. */
 #define STALL_MS      2000u
 #define RETURN_MS     250u   /* A reply may take this long after the voter's timeout. */
@@ -29,15 +31,9 @@
 #define AVOID_MS      250u /* After this time, a voter that was behind is asked again. */
 #define SILENCE_MS    (CAKE__BEHIND_MS / 2)
 
-#define NEEDS_CURRENT 0x80u  /* This flag lets a voter that is behind refuse the request with IS_BEHIND. */
-#define HAS_AGE       0x40u  /* The request has this flag if it ends with the age of a demand_t. */
-#define IS_BEHIND     (-255) /* No error has this code. */
-
-/* A request demands this much of the voter's copy. */
-typedef struct {
-    bool needs_current;
-    uint64_t age_ms; /* Unless the age is 0, the copy must have the writes that a quorum had acknowledged by then. */
-} demand_t;
+#define NEEDS_CURRENT 0x80u /* This flag lets a voter that is behind refuse the request with IS_BEHIND. */
+#define HAS_AGE       0x40u /* The request has this flag if it ends with the age of a demand_t. */
+#define HAS_LEVEL     0x20u /* The request has this flag if it has a read level. */
 
 /* A request is in forwarding->due, in the queue of a peer, sent, or pausing. Its timer is armed unless it is due. */
 typedef struct {
@@ -64,35 +60,6 @@ typedef struct {
     uint16_t refuser;
     uint8_t bytes[];
 } request_t;
-
-typedef struct {
-    cake__forwarded_t request;
-    cake__peer_t *peer; /* The origin is NULL if it is this node. */
-    uint64_t id;
-    uint8_t bytes[];
-} served_t;
-
-typedef struct {
-    cake__list_t link;
-    size_t len;
-    uint8_t bytes[];
-} reply_t;
-
-static cake__forwarding_t *forwarding_of(const cake_store_t *store)
-{
-    return store->sharding->forwarding;
-}
-
-static void flush_later(cake_store_t *store)
-{
-    if (store->state == CAKE__STORE_RUNNING)
-        store->env->ops->defer(store->env, &forwarding_of(store)->flush);
-}
-
-static cake_hlc_t clock_now(const cake_store_t *store)
-{
-    return cake__max_u64(cake_hlc_from_parts(cake__wall_ms(store->env), 0), cake_clock_last(&store->node->clock));
-}
 
 /* ---- The origin -------------------------------------------------------------------------------------------------- */
 
@@ -140,14 +107,31 @@ static void fail_without_voter(request_t *request)
 }
 
 /* A voter is not asked again after such a refusal, because the next attempt would cost as much and fail as well. */
-static bool is_final(int refusal)
+static bool is_final(const request_t *request)
 {
-    return refusal == CAKE_ENOSPC || refusal == CAKE_ETOOBIG;
+    return request->refusal == CAKE_ENOSPC || request->refusal == CAKE_ETOOBIG ||
+           (request->refusal == CAKE_ENOTENOUGHNODES && request->spec.read_level != CAKE_NONE);
+}
+
+static void fail_at_level(request_t *request, int err)
+{
+    char text[CAKE__SHARD_TEXT_MAX];
+    const char *level = cake_consistency_name(request->spec.read_level);
+    if (err == CAKE_ENOTENOUGHNODES)
+        cake__shard_say(request->shard, text, "too few replicas are up for a read at consistency level %s", level);
+    else
+        cake__shard_say(request->shard, text, "no replica has caught up with consistency level %s in time", level);
+    fail(request, err, text);
 }
 
 static void fail_with_refusal(request_t *request)
 {
     char text[CAKE__SHARD_TEXT_MAX];
+    if (request->spec.read_level != CAKE_NONE &&
+        (request->refusal == CAKE_ENOTENOUGHNODES || request->refusal == CAKE_ECONSISTENCY)) {
+        fail_at_level(request, request->refusal);
+        return;
+    }
     /* A refused request has not run, but the usual text of CAKE_ECONSISTENCY describes a write that is kept. */
     const char *cause = request->refusal == CAKE_ECONSISTENCY ? "the replica has not caught up with a quorum in time"
                                                               : cake_strerror(request->refusal);
@@ -170,6 +154,8 @@ static void time_out(request_t *request)
                              voter_of(request)));
     } else if (request->id == 0 && request->refusal != 0) {
         fail_with_refusal(request);
+    } else if (request->spec.read_level != CAKE_NONE) {
+        fail_at_level(request, CAKE_ECONSISTENCY);
     } else if (request->spec.is_repeatable) {
         fail(request, CAKE_ECONSISTENCY, cake__shard_say(shard, text, "no replica replied in time"));
     } else {
@@ -281,7 +267,8 @@ static cake__members_t find_substitutes(const request_t *request, cake__members_
         if (peer == NULL || is_unwell(peer) || peer->refuses)
             continue;
         const bool leaves_zone = shard->layout.members[usual].zone == zone && shard->layout.members[i].zone != zone;
-        const bool may_leave = !request->spec.is_local_quorum && now_ns - peer->heard_ns < SILENCE_MS * CAKE_NS_PER_MS;
+        const bool is_local = request->spec.is_local_quorum || request->spec.read_level == CAKE_LOCAL_QUORUM;
+        const bool may_leave = !is_local && now_ns - peer->heard_ns < SILENCE_MS * CAKE_NS_PER_MS;
         substitutes |= !leaves_zone || may_leave ? 1u << i : 0;
     }
     return substitutes;
@@ -318,7 +305,7 @@ static demand_t demand_of(const request_t *request)
     const cake__store_shard_t *shard = request->shard;
     const bool may_list = request->spec.kind == CAKE__FORWARD_SCAN ||
                           (request->spec.kind == CAKE__FORWARD_TYPES && request->spec.is_repeatable);
-    demand_t demand = {0};
+    demand_t demand = {.read_level = request->spec.read_level};
     if (request->peer != NULL && !cake__peer_understands(request->peer, CAKE__FEATURE_LINEAGES))
         return demand;
     demand.needs_current = request->needs_current;
@@ -354,8 +341,21 @@ static void pause_request(request_t *request)
     arm_timer(request, cake__min_u64(UINT64_C(1) << cake__min_u64(request->pauses++, 8), PAUSE_MAX_MS));
 }
 
-static void serve(cake_store_t *store, cake__peer_t *origin, uint64_t id, unsigned kind, demand_t demand,
-                  cake__forwarded_t request);
+/* Fails a request that no voter can serve, and returns whether it has done so. */
+static bool reject(request_t *request)
+{
+    const cake__store_shard_t *shard = request->shard;
+    char text[CAKE__SHARD_TEXT_MAX], lacking[CAKE__LACKING_TEXT];
+    if (shard->layout.load != 0 && request->spec.kind != CAKE__FORWARD_EXPORT)
+        fail(request, CAKE_EUNAVAILABLE, cake__shard_say_closed(shard, text));
+    else if (request->spec.read_level != CAKE_NONE &&
+             !cake__replicas_may_be_asked(shard->store, CAKE__FEATURE_READ_BARRIERS) &&
+             cake__replicas_lack(shard->store, CAKE__FEATURE_READ_BARRIERS, lacking))
+        fail(request, CAKE_EVERSION, cake__shard_say(shard, text, "%s", lacking));
+    else
+        return false;
+    return true;
+}
 
 static void route(request_t *request)
 {
@@ -366,13 +366,10 @@ static void route(request_t *request)
     const cake__members_t voters = cake__layout_voters(&shard->layout);
     const cake__members_t own = cake__layout_find(&shard->layout, shard->store->node->id);
     const cake__members_t live = voters & (cake__shard_live_members(shard) | own) & ~request->refused;
-    if (shard->layout.load != 0 && request->spec.kind != CAKE__FORWARD_EXPORT) {
-        char text[CAKE__SHARD_TEXT_MAX];
-        fail(request, CAKE_EUNAVAILABLE, cake__shard_say_closed(shard, text));
+    if (reject(request))
         return;
-    }
     if (live == 0) {
-        if (is_final(request->refusal))
+        if (is_final(request))
             fail_with_refusal(request);
         else
             fail_without_voter(request);
@@ -394,8 +391,9 @@ static void route(request_t *request)
         return;
     }
     arm_timer(request, request->spec.patience_ms);
-    serve(shard->store, NULL, request->id, request->spec.kind, demand_of(request),
-          (cake__forwarded_t){shard, request->spec.body, shard->store->node->id, left_ms, request->stamp_limit});
+    cake__forward_serve(
+        shard->store, NULL, request->id, request->spec.kind, demand_of(request),
+        (cake__forwarded_t){shard, request->spec.body, shard->store->node->id, left_ms, request->stamp_limit});
 }
 
 /* The voter does not count as tried, because it serves the request if no current voter does. */
@@ -409,7 +407,7 @@ static void avoid_voter(request_t *request)
     make_due(request);
 }
 
-static void take_reply(cake_store_t *store, uint64_t id, int refusal, cake_slice_t body)
+void cake__forward_take_reply(cake_store_t *store, uint64_t id, int refusal, cake_slice_t body)
 {
     request_t *request = cake__map_get_u64(&forwarding_of(store)->by_id, id);
     if (request == NULL)
@@ -425,7 +423,7 @@ static void take_reply(cake_store_t *store, uint64_t id, int refusal, cake_slice
     request->refusal = refusal;
     request->refuser = voter_of(request);
     request->has_met_full_disk |= refusal == CAKE_ENOSPC;
-    request->refused |= is_final(refusal) ? chosen_member(request) : 0;
+    request->refused |= is_final(request) ? chosen_member(request) : 0;
     if (cake__now_ns(store->env) >= request->deadline_ns) {
         withdraw(request);
         time_out(request);
@@ -482,125 +480,6 @@ void cake__forwards_forget(cake__peer_t *peer)
     }
 }
 
-/* ---- The voter --------------------------------------------------------------------------------------------------- */
-
-void cake__forward_handle(cake_store_t *store, cake__forward_kind_t kind, cake__forwarded_fn handler, void *arg)
-{
-    forwarding_of(store)->handlers[kind] = (struct cake__forward_handler){handler, arg};
-}
-
-static void free_reply(cake_store_t *store, cake__list_t *link)
-{
-    reply_t *reply = CAKE_CONTAINER_OF(link, reply_t, link);
-    forwarding_of(store)->voter_bytes -= sizeof *reply + reply->len;
-    cake__list_remove(link);
-    cake__free(store->alloc, reply);
-}
-
-/* Returns false if there is no memory for the reply. */
-static bool send_reply(cake_store_t *store, cake__peer_t *origin, uint64_t id, int refusal, cake_slice_t body)
-{
-    if (origin == NULL) {
-        take_reply(store, id, refusal, body);
-        return true;
-    }
-    const size_t most = body.len + 2 + sizeof id + CAKE__VARINT_MAX;
-    reply_t *reply = store->state == CAKE__STORE_RUNNING ? cake__malloc(store->alloc, sizeof *reply + most) : NULL;
-    if (reply == NULL)
-        return false;
-    cake__buf_t out = {.data = reply->bytes, .capacity = most, .max = most};
-    cake__put_u8(&out, REPLY_KIND);
-    cake__put_u64(&out, id);
-    cake__put_u8(&out, (uint8_t)-refusal);
-    cake__put_string(&out, body);
-    reply->len = out.len;
-    cake__list_init(&reply->link);
-    cake__list_push_back(&origin->sharding.replies, &reply->link);
-    forwarding_of(store)->voter_bytes += sizeof *reply + reply->len;
-    flush_later(store);
-    return true;
-}
-
-static void end_serving(served_t *served)
-{
-    cake_store_t *store = served->request.shard->store;
-    CAKE_ASSERT((atomic_load(&served->request.shard->pins) & ~CAKE__SHARD_CLOSED) > 0);
-    CAKE_ASSERT(forwarding_of(store)->voter_bytes >= sizeof *served + served->request.body.len);
-    cake__shard_unpin(served->request.shard);
-    forwarding_of(store)->voter_bytes -= sizeof *served + served->request.body.len;
-    cake__free(store->alloc, served);
-    store->lanes->reads_running--;
-    cake__store_check_stopped(store);
-}
-
-/* Reads leave half of the memory to the writes, whose replies cannot be refused. */
-void cake__forwarded_reply(cake__forwarded_t *request, const cake__buf_t *reply)
-{
-    served_t *served = CAKE_CONTAINER_OF(request, served_t, request);
-    cake_store_t *store = request->shard->store;
-    const bool is_repeatable = request->stamp_limit == UINT64_MAX;
-    int err = reply->len > CAKE__FORWARD_BYTES_MAX ? CAKE_ETOOBIG : reply->err;
-    if (is_repeatable && served->peer != NULL && !cake__list_is_empty(&served->peer->sharding.replies) &&
-        forwarding_of(store)->voter_bytes + reply->len > store->options.pending_bytes / 2)
-        err = CAKE_EBUSY;
-    if (err == 0 && !send_reply(store, served->peer, served->id, 0, cake__buf_slice(reply)))
-        err = CAKE_ENOMEM;
-    if (err != 0 && is_repeatable)
-        cake__forwarded_refuse(request, err);
-    else
-        end_serving(served);
-}
-
-void cake__forwarded_refuse(cake__forwarded_t *request, int err)
-{
-    served_t *served = CAKE_CONTAINER_OF(request, served_t, request);
-    (void)send_reply(request->shard->store, served->peer, served->id, err, cake__slice(NULL, 0));
-    end_serving(served);
-}
-
-static int check_request(cake_store_t *store, unsigned kind, const cake__forwarded_t *request)
-{
-    const cake__forwarding_t *forwarding = forwarding_of(store);
-    if (kind >= CAKE__FORWARD_KINDS || forwarding->handlers[kind].fn == NULL)
-        return CAKE_EUNAVAILABLE;
-    if (request->shard == NULL ||
-        !(kind == CAKE__FORWARD_EXPORT ? cake__shard_is_voter(request->shard) : cake__shard_is_local(request->shard)))
-        return CAKE_ENOTJOINED;
-    const bool is_full =
-        forwarding->voter_bytes > 0 && forwarding->voter_bytes + request->body.len > store->options.pending_bytes;
-    return is_full || clock_now(store) >= request->stamp_limit ? CAKE_EBUSY : 0;
-}
-
-static int check_copy(cake__store_shard_t *shard, demand_t demand)
-{
-    if (demand.age_ms != 0 && !cake__shard_has_quorum_writes(shard, demand.age_ms)) {
-        cake__polls_hasten(shard->store);
-        return CAKE_ECONSISTENCY;
-    }
-    return demand.needs_current && cake__shard_is_behind(shard) ? IS_BEHIND : 0;
-}
-
-static void serve(cake_store_t *store, cake__peer_t *origin, uint64_t id, unsigned kind, demand_t demand,
-                  cake__forwarded_t request)
-{
-    cake__forwarding_t *forwarding = forwarding_of(store);
-    int err = check_request(store, kind, &request);
-    err = err != 0 ? err : check_copy(request.shard, demand);
-    served_t *served = err == 0 ? cake__malloc(store->alloc, sizeof *served + request.body.len) : NULL;
-    if (served == NULL) {
-        (void)send_reply(store, origin, id, err != 0 ? err : CAKE_ENOMEM, cake__slice(NULL, 0));
-        return;
-    }
-    *served = (served_t){.request = request, .peer = origin, .id = id};
-    if (request.body.len > 0)
-        memcpy(served->bytes, request.body.data, request.body.len);
-    served->request.body.data = served->bytes;
-    forwarding->voter_bytes += sizeof *served + request.body.len;
-    store->lanes->reads_running++;
-    cake__shard_retain(request.shard);
-    forwarding->handlers[kind].fn(&served->request, forwarding->handlers[kind].arg);
-}
-
 /* ---- Messages ---------------------------------------------------------------------------------------------------- */
 
 static void take_item(cake__peer_t *peer, bool is_ahead, cake__reader_t *reader)
@@ -612,7 +491,7 @@ static void take_item(cake__peer_t *peer, bool is_ahead, cake__reader_t *reader)
         const int refusal = -(int)cake__get_u8(reader);
         const cake_slice_t body = cake__get_string(reader, CAKE__FORWARD_BYTES_MAX);
         if (reader->err == 0)
-            take_reply(store, id, refusal, body);
+            cake__forward_take_reply(store, id, refusal, body);
         return;
     }
     cake__forwarded_t request = {.origin = peer->node_id};
@@ -620,15 +499,19 @@ static void take_item(cake__peer_t *peer, bool is_ahead, cake__reader_t *reader)
     request.timeout_ms = cake__min_u64(cake__get_varint(reader), CAKE__TIME_MAX_MS);
     request.stamp_limit = cake__get_u64(reader);
     request.body = cake__get_string(reader, CAKE__FORWARD_BYTES_MAX);
-    const demand_t demand = {(kind & NEEDS_CURRENT) != 0, (kind & HAS_AGE) != 0 ? cake__get_varint(reader) : 0};
+    demand_t demand = {.needs_current = (kind & NEEDS_CURRENT) != 0};
+    demand.age_ms = (kind & HAS_AGE) != 0 ? cake__get_varint(reader) : 0;
+    demand.read_level = (kind & HAS_LEVEL) != 0 ? (cake_consistency_t)cake__get_u8(reader) : CAKE_NONE;
+    if (cake_consistency_name(demand.read_level) == NULL)
+        reader->err = CAKE_EPARSE;
     if (reader->err != 0)
         return;
     const bool is_slow =
         cake_clock_is_too_far_ahead(&store->node->clock, cake_hlc_unix_ms(request.stamp_limit), clock_now(store));
     if (request.stamp_limit != UINT64_MAX && (is_ahead || is_slow))
-        (void)send_reply(store, peer, id, CAKE_EDRIFT, cake__slice(NULL, 0));
+        (void)cake__forward_send_reply(store, peer, id, CAKE_EDRIFT, cake__slice(NULL, 0));
     else
-        serve(store, peer, id, kind & ~(NEEDS_CURRENT | HAS_AGE), demand, request);
+        cake__forward_serve(store, peer, id, kind & ~(NEEDS_CURRENT | HAS_AGE | HAS_LEVEL), demand, request);
 }
 
 /* The response says whether the message was accepted, so that the origin knows when none of its requests has run. */
@@ -691,7 +574,8 @@ static void put_requests(cake__peer_t *peer, cake__buf_t *out)
         }
         request->message = peer->sharding.message_count;
         const demand_t demand = demand_of(request);
-        const unsigned flags = (demand.needs_current ? NEEDS_CURRENT : 0) | (demand.age_ms != 0 ? HAS_AGE : 0);
+        const unsigned flags = (demand.needs_current ? NEEDS_CURRENT : 0) | (demand.age_ms != 0 ? HAS_AGE : 0) |
+                               (demand.read_level != CAKE_NONE ? HAS_LEVEL : 0);
         cake__put_u8(out, (uint8_t)(request->spec.kind | flags));
         cake__put_u64(out, request->id);
         cake__put_string(out, cake__slice_str(request->shard->name));
@@ -700,6 +584,8 @@ static void put_requests(cake__peer_t *peer, cake__buf_t *out)
         cake__put_string(out, request->spec.body);
         if (demand.age_ms != 0)
             cake__put_varint(out, demand.age_ms);
+        if (demand.read_level != CAKE_NONE)
+            cake__put_u8(out, (uint8_t)demand.read_level);
     }
 }
 
@@ -709,7 +595,7 @@ static void put_replies(cake__peer_t *peer, cake__buf_t *out)
     while (out->len < MESSAGE_BYTES && !cake__list_is_empty(replies)) {
         const reply_t *reply = CAKE_CONTAINER_OF(replies->next, reply_t, link);
         cake__put_bytes(out, reply->bytes, reply->len);
-        free_reply(peer->store, replies->next);
+        cake__forward_free_reply(peer->store, replies->next);
     }
 }
 
@@ -787,7 +673,7 @@ void cake__forwarding_stop(cake_store_t *store)
     {
         cake__list_t *replies = &CAKE_CONTAINER_OF(link, cake__peer_t, link)->sharding.replies;
         while (!cake__list_is_empty(replies))
-            free_reply(store, replies->next);
+            cake__forward_free_reply(store, replies->next);
     }
 }
 

@@ -49,6 +49,7 @@ typedef struct cake__forward_request {
     bool is_local_quorum; /* The request rather uses a voter that is behind than depend on another data center. */
     /* Unless this time is 0, the voter must have the writes that a quorum had acknowledged by then. */
     uint64_t quorum_ns;
+    cake_consistency_t read_level; /* The voter passes a read barrier (reading/barrier.h) at this level first. */
 } cake__forward_request_t;
 
 /* Returns 0, CAKE_ETOOBIG, CAKE_EBUSY, CAKE_ENOMEM or CAKE_ECLOSED. After 0, `done` runs once, and

@@ -32,6 +32,35 @@ bool cake__get_page_record(cake__reader_t *reader, cake__page_record_t *out)
     return reader->err == 0;
 }
 
+/* The anchor is a dot, which means nothing in another keyspace. */
+static void put_lease(cake__buf_t *out, cake__page_record_t record, cake__lease_t lease)
+{
+    cake__buf_t value = {.alloc = out->alloc};
+    lease.anchor = cake__lease_is_emptied(&lease) ? lease.anchor : (cake_dot_t){0};
+    cake__lease_encode(&lease, &value);
+    record.value = cake__buf_slice(&value);
+    cake__put_page_record(out, &record);
+    out->err = out->err != 0 ? out->err : value.err;
+    cake__buf_free(&value);
+}
+
+/* A delete becomes a record that has already expired. A collection tombstone stays one, because the source reports the
+ * elements that it removes only gradually. */
+void cake__put_changed_record(cake__buf_t *out, const cake_change_t *change)
+{
+    cake__page_record_t record = {change->key, change->value, change->timestamp, change->expires_ms};
+    cake__lease_t lease;
+    if (change->is_delete && cake__is_wipe_or_lease(change->key) &&
+        ((const uint8_t *)change->key.data)[1] == CAKE__WIPE_KIND)
+        record.value = cake__slice_str(CAKE__WIPE_VALUE_2);
+    else if (change->is_delete)
+        record.expires_ms = CAKE__GONE_MS;
+    if (!change->is_delete && cake__lease_decode(change->key, change->value, &lease))
+        put_lease(out, record, lease);
+    else
+        cake__put_page_record(out, &record);
+}
+
 typedef struct {
     cake_store_t *store;
     cake_slice_t keyspace;
@@ -85,10 +114,9 @@ static int collect_row(void *arg, const cake_row_t *row)
     return page->rows.err;
 }
 
-static void put_doc(page_t *page, const cake_doc_t *doc, cake_slice_t value)
+static cake__page_record_t record_of(const cake_doc_t *doc)
 {
-    cake__put_page_record(&page->pager->records, &(cake__page_record_t){cake_doc_key(doc), value,
-                                                                        cake__doc_written(doc), cake_doc_expires(doc)});
+    return (cake__page_record_t){cake_doc_key(doc), cake_doc_value(doc), cake__doc_written(doc), cake_doc_expires(doc)};
 }
 
 static int get_doc(const page_t *page, const cake__wipe_key_t *key, cake_doc_t **doc)
@@ -98,21 +126,14 @@ static int get_doc(const page_t *page, const cake__wipe_key_t *key, cake_doc_t *
     return err == CAKE_ENOTFOUND ? 0 : err;
 }
 
-/* The anchor is a dot, which means nothing in another keyspace. */
-static int add_lease(page_t *page, const cake_doc_t *doc)
+static void add_lease(page_t *page, const cake_doc_t *doc)
 {
     cake__lease_t lease;
-    cake__buf_t value = {.alloc = page->store->alloc};
     if (doc == NULL || cake__doc_written(doc) < page->written_cutoff ||
         !cake__lease_decode(cake_doc_key(doc), cake_doc_value(doc), &lease))
-        return 0;
+        return;
     page->ends_ms = lease.ends_ms;
-    lease.anchor = cake__lease_is_emptied(&lease) ? lease.anchor : (cake_dot_t){0};
-    cake__lease_encode(&lease, &value);
-    put_doc(page, doc, cake__buf_slice(&value));
-    const int err = value.err;
-    cake__buf_free(&value);
-    return err;
+    put_lease(&page->pager->records, record_of(doc), lease);
 }
 
 /* An earlier page may have had an older version of the document, to which these shares no longer belong. */
@@ -129,8 +150,10 @@ static int add_counter_base(page_t *page)
     for (size_t at = 0; name[0] != 0xff && at + 2 < len; at += name[at] == 0 ? 2 : 1)
         key.data[key.len++] = name[at];
     const int err = key.len > 0 ? get_doc(page, &key, &doc) : 0;
-    if (doc != NULL && cake_doc_value(doc).len <= NUMBER_BYTES)
-        put_doc(page, doc, cake_doc_value(doc));
+    if (doc != NULL && cake_doc_value(doc).len <= NUMBER_BYTES) {
+        const cake__page_record_t record = record_of(doc);
+        cake__put_page_record(&page->pager->records, &record);
+    }
     cake_doc_free(doc);
     return err;
 }
@@ -156,7 +179,8 @@ static int enter_collection(page_t *page, cake_slice_t key)
         page->written_cutoff = cake__max_u64(page->written_cutoff, cake__doc_written(wipe));
         page->begun_cutoff = cake__wipe_is_format_2(cake_doc_value(wipe)) ? page->begun_cutoff : page->written_cutoff;
     }
-    err = err != 0 ? err : add_lease(page, lease);
+    if (err == 0)
+        add_lease(page, lease);
     cake_doc_free(lease);
     cake_doc_free(wipe);
     return err == 0 && is_counter_share(key) ? add_counter_base(page) : err;

@@ -32,6 +32,8 @@ typedef struct cake__page_record {
 } cake__page_record_t;
 
 void cake__put_page_record(cake__buf_t *out, const cake__page_record_t *record);
+/* Appends the record whose load has the effect of a change that a watch has reported. */
+void cake__put_changed_record(cake__buf_t *out, const cake_change_t *change);
 /* Returns false at the end, and after an error of the reader. The slices point into the reader's bytes. */
 bool cake__get_page_record(cake__reader_t *reader, cake__page_record_t *out);
 

@@ -48,6 +48,7 @@ struct merge {
     cake__sharded_t *keyspace;
     const uint64_t *local; /* If this set is given, the scan reads only the local copies of these shards. */
     cake_scan_t range;     /* This part of the range is left. */
+    cake_consistency_t level;
     uint8_t after[CAKE_KEY_MAX];
     cake__heap_t heap;
     cake_gate_t gate;
@@ -184,7 +185,8 @@ static int request_page(cursor_t *cursor)
                                              .timeout_ms = TIMEOUTS * merge->store->options.timeout_ms,
                                              .is_repeatable = true,
                                              .patience_ms = merge->store->options.timeout_ms / 2 + 1,
-                                             .preferred = cursor->voter};
+                                             .preferred = cursor->voter,
+                                             .read_level = merge->level};
     const int err = out.err != 0 ? out.err : cake__shard_forward(shard_of(cursor), &request, on_page, cursor);
     cake__buf_free(&out);
     return err;
@@ -297,15 +299,15 @@ static int run_merge(merge_t *merge, cake_doc_fn fn, void *arg)
     return err;
 }
 
-static int scan(cake__sharded_t *keyspace, const uint64_t *local, const cake_scan_t *range, cake_doc_fn fn, void *arg,
-                char why[CAKE__SHARD_TEXT_MAX])
+static int scan(cake__sharded_t *keyspace, const uint64_t *local, const cake_scan_t *range, cake_consistency_t level,
+                cake_doc_fn fn, void *arg, char why[CAKE__SHARD_TEXT_MAX])
 {
     cake_store_t *store = keyspace->shards[0].store;
     const unsigned count = keyspace->definition.shard_count;
     merge_t *merge = cake__calloc(store->alloc, 1, sizeof *merge + count * sizeof(cursor_t));
     if (merge == NULL)
         return CAKE_ENOMEM;
-    *merge = (merge_t){.store = store, .keyspace = keyspace, .local = local, .range = *range};
+    *merge = (merge_t){.store = store, .keyspace = keyspace, .local = local, .range = *range, .level = level};
     merge->why = why;
     /* No key is longer, so the rest of these two cannot change the result. */
     merge->range.prefix.len = (size_t)cake__min_u64(range->prefix.len, CAKE_KEY_MAX + 1);
@@ -327,16 +329,16 @@ static int scan(cake__sharded_t *keyspace, const uint64_t *local, const cake_sca
     return err;
 }
 
-int cake__scan_sharded(cake__sharded_t *keyspace, const cake_scan_t *range, cake_doc_fn fn, void *arg,
-                       char why[CAKE__SHARD_TEXT_MAX])
+int cake__scan_sharded(cake__sharded_t *keyspace, const cake_scan_t *range, cake_consistency_t level, cake_doc_fn fn,
+                       void *arg, char why[CAKE__SHARD_TEXT_MAX])
 {
-    return scan(keyspace, NULL, range, fn, arg, why);
+    return scan(keyspace, NULL, range, level, fn, arg, why);
 }
 
 int cake__scan_local(cake__sharded_t *keyspace, const uint64_t *shards, const cake_scan_t *range, cake_doc_fn fn,
                      void *arg, char why[CAKE__SHARD_TEXT_MAX])
 {
-    return scan(keyspace, shards, range, fn, arg, why);
+    return scan(keyspace, shards, range, CAKE_NONE, fn, arg, why);
 }
 
 /* ---- The voter --------------------------------------------------------------------------------------------------- */

@@ -44,6 +44,19 @@ static const operation_t operations[] = {
     {cake__run_list_hidden, FORM_QUERY, false, 0},
 };
 
+static const operation_t *operation_of(const cake__call_t *call)
+{
+    const operation_t *operation = operations;
+    for (; operation->run != call->run; operation++)
+        CAKE_ASSERT(operation + 1 < operations + CAKE_COUNT_OF(operations));
+    return operation;
+}
+
+bool cake__call_only_reads(const cake__call_t *call)
+{
+    return !operation_of(call)->writes;
+}
+
 /* ---- The origin -------------------------------------------------------------------------------------------------- */
 
 /* Only a write of documents can have several parts. Its result is that of the first part that fails. */
@@ -126,7 +139,8 @@ static void send_part(parts_t *parts, cake__store_shard_t *shard, const uint64_t
         .timeout_ms = parts->timeout_ms,
         .is_repeatable = !parts->operation->writes,
         .patience_ms = call->uses_directory ? call->types->store->options.timeout_ms / 2 + 1 : 0,
-        .is_local_quorum = call->options.level == CAKE_LOCAL_QUORUM};
+        .is_local_quorum = call->options.level == CAKE_LOCAL_QUORUM,
+        .read_level = parts->operation->writes ? CAKE_NONE : call->types->read_level};
     const int err = out.err != 0 ? out.err : cake__shard_forward(shard, &request, on_part_done, parts);
     if (err != 0) /* An earlier part may still be written. */
         note_result(parts, &(cake_result_t){.err = parts->pending > 1 ? CAKE_EUNCERTAIN : err});
@@ -191,8 +205,7 @@ void cake__call_forward(cake__call_t *call, cake__sharded_t *keyspace)
     parts->call = call;
     parts->pending = 1;
     parts->result = (cake_result_t){0};
-    for (parts->operation = operations; parts->operation->run != call->run; parts->operation++)
-        CAKE_ASSERT(parts->operation + 1 < operations + CAKE_COUNT_OF(operations));
+    parts->operation = operation_of(call);
     if (call->writes_documents)
         send_documents(parts, keyspace);
     else

@@ -10,6 +10,8 @@
 #include "store/sharding/forward.h"
 #include "types/api/handle.h"
 
+bool cake__call_only_reads(const cake__call_t *call);
+
 /* Sends the call to a voter of its shard, and calls cake__call_end_forwarding with the result. */
 void cake__call_forward(cake__call_t *call, cake__sharded_t *keyspace);
 /* Runs a forwarded call in the handle of its shard, and ends the request. */

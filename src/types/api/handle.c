@@ -5,6 +5,7 @@
 #include <stdio.h>
 
 #include "store/documents/keyspace.h"
+#include "store/reading/barrier.h"
 #include "store/reading/read.h"
 #include "types/api/service.h"
 #include "types/engine/elements.h"
@@ -25,8 +26,14 @@ cake__key_kind_t cake__key_kind_of(cake_kind_t kind)
 int cake__types_begin_read(cake_types_t *types, cake__txn_t *txn)
 {
     int err = cake__callers_enter(&types->callers);
+    if (err != 0)
+        return err;
+    if (types->read_level != CAKE_NONE && cake__types_sharded(types) == NULL)
+        err = cake__read_barrier_wait(types->store, types->db.name, types->read_level, NULL);
     if (err == 0)
         cake__txn_open_foreign(txn, &types->db);
+    else
+        cake__callers_leave(&types->callers);
     return err;
 }
 
@@ -199,11 +206,12 @@ int cake__types_open_shard(cake__store_shard_t *shard, cake_types_t **out)
     return err;
 }
 
-static int open_types(cake_store_t *store, const char *keyspace, cake_types_t **out)
+static int open_types(cake_store_t *store, const char *keyspace, cake_consistency_t read_level, cake_types_t **out)
 {
     cake_types_t *types = new_types(store, keyspace);
     if (types == NULL)
         return CAKE_ENOMEM;
+    types->read_level = read_level;
     snprintf(types->name, sizeof types->name, "datacake.types.%016" PRIx64, cake__draw_u64(store->env));
     const cake_extension_t extension = {types->name, start_types, stop_types};
     int err = cake_node_add_extension(store->node, &extension, types);
@@ -221,13 +229,14 @@ int cake_types_open(cake_store_t *store, const char *keyspace, const cake_types_
         return CAKE_EINVAL;
     *types = NULL;
     int err = given == NULL ? 0 : cake__options_copy(&options, sizeof options, given);
-    if (err == 0 && (keyspace == NULL || !cake__is_name(cake__slice_str(keyspace), CAKE_KEYSPACE_NAME_MAX)))
+    if (err == 0 && (keyspace == NULL || !cake__is_name(cake__slice_str(keyspace), CAKE_KEYSPACE_NAME_MAX) ||
+                     cake_consistency_name(options.read_level) == NULL))
         err = CAKE_EINVAL;
     if (err == 0)
         err = cake__store_enter(store);
     if (err != 0)
         return err;
-    err = open_types(store, keyspace, types);
+    err = open_types(store, keyspace, options.read_level, types);
     cake__store_leave(store);
     return err;
 }

@@ -25,6 +25,7 @@
 struct cake_types {
     cake_store_t *store;
     const cake_alloc_t *alloc;
+    cake_consistency_t read_level; /* A read barrier precedes every read, unless the level is CAKE_NONE. */
     cake__db_t db;
     cake__queue_t queue;
     cake_watch_t *watch;
@@ -51,7 +52,7 @@ void cake__types_free(cake_types_t *types);
 /* Returns CAKE__KEY_NONE for an invalid type. */
 cake__key_kind_t cake__key_kind_of(cake_kind_t kind);
 
-/* Starts a read-only transaction on the caller's thread. Returns 0 or CAKE_ECLOSED. */
+/* Starts a read-only transaction on the caller's thread. Returns 0, CAKE_ECLOSED or the error of the read barrier. */
 int cake__types_begin_read(cake_types_t *types, cake__txn_t *txn);
 /* Ends that transaction. Returns its error if it has one, and otherwise `err`. */
 int cake__types_end_read(cake_types_t *types, cake__txn_t *txn, int err);

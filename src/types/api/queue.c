@@ -1,3 +1,4 @@
+#include "store/reading/barrier.h"
 #include "store/documents/lane.h"
 #include "store/reading/read.h"
 #include "store/writing/write.h"
@@ -521,9 +522,28 @@ void cake__call_enqueue(cake__call_t *call)
         mark_ready(queue, call->queue);
 }
 
+static void on_barrier(const cake_result_t *result, void *arg)
+{
+    cake__call_t *call = arg;
+    cake__store_note_failure(call->types->store, result);
+    if (result->err == 0)
+        cake__call_enqueue(call);
+    else
+        finish_call(call, result);
+}
+
+/* In a sharded keyspace, the voter runs the read barrier. */
 static void on_posted(void *arg)
 {
-    cake__call_enqueue(arg);
+    cake__call_t *call = arg;
+    cake_types_t *types = call->types;
+    if (types->read_level == CAKE_NONE || cake__types_sharded(types) != NULL || !cake__call_only_reads(call)) {
+        cake__call_enqueue(call);
+        return;
+    }
+    const int err = cake__read_barrier(types->store, types->db.name, types->read_level, on_barrier, call);
+    if (err != 0)
+        finish_call(call, &(cake_result_t){.err = err});
 }
 
 void cake__call_post(cake__call_t *call)

@@ -10,6 +10,8 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#define COPY_IDLE_MAX_MS 3600000u
+
 typedef struct load_job {
     cake_shard_progress_t progress;
     cake_copy_options_t copy; /* The names are NULL for a chunk. */
@@ -173,6 +175,7 @@ httpd_next_t load_copy(request_t *request)
     job->copy.to = take_name(request, "to", &job->to);
     job->copy.shards = (uint32_t)take_number(request, "shards", UINT32_MAX);
     job->copy.replicas = (uint32_t)take_number(request, "replicas", UINT32_MAX);
+    job->copy.idle_ms = take_number(request, "idle_ms", COPY_IDLE_MAX_MS);
     job->copy.confirm = request_query_flag(request, "confirm");
     if (request->refusal == 0 && job->copy.to != NULL)
         consistent_refuse_sharding(request, job->copy.to);

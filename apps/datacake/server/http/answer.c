@@ -213,7 +213,7 @@ json_t *request_error_body(const request_t *request, unsigned *status)
 const char *request_explain_shard(request_t *request, int err)
 {
     char message[CAKE_STORE_MESSAGE_MAX], subject[CAKE_KEYSPACE_NAME_MAX + sizeof(" of keyspace : ")];
-    if (err != CAKE_ENOTENOUGHNODES && err != CAKE_ECONSISTENCY && err != CAKE_EUNAVAILABLE)
+    if (err != CAKE_ENOTENOUGHNODES && err != CAKE_ECONSISTENCY && err != CAKE_EUNAVAILABLE && err != CAKE_EVERSION)
         return NULL;
     cake_store_last_message(request->http->options.store, message);
     snprintf(subject, sizeof(subject), " of keyspace %s: ", request->keyspace);

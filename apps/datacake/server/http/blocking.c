@@ -67,7 +67,8 @@ static bool submit(request_t *request, blocking_kind_t kind)
 
 int request_call(request_t *request, blocking_kind_t kind, int (*call)(request_t *request))
 {
-    if (request->blocking.call == NULL && cake_store_shard_count(request->http->options.store, request->keyspace) == 0)
+    if (request->blocking.call == NULL && request->read_level == CAKE_NONE &&
+        cake_store_shard_count(request->http->options.store, request->keyspace) == 0)
         return call(request);
     return request_call_apart(request, kind, call);
 }

@@ -17,8 +17,9 @@
 typedef struct counted {
     struct counted *next;
     cake_types_t *types;
-    unsigned requests; /* that use them now */
-    bool is_changed;   /* a counter was */
+    unsigned requests;             /* that use them now */
+    bool is_changed;               /* a counter was */
+    cake_consistency_t read_level; /* Each level has its own handle. */
     uint64_t used_ms;
     char keyspace[CAKE_KEYSPACE_NAME_MAX + 1];
 } counted_t;
@@ -55,19 +56,21 @@ static bool close_unused(http_t *http)
 }
 
 /* There is always room: what may not be closed is in use by a request, or is one of HTTP_COUNTED_MAX. */
-static int open_counted(http_t *http, const char *keyspace, counted_t **out)
+static int open_counted(http_t *http, const char *keyspace, cake_consistency_t read_level, counted_t **out)
 {
     while (http->counted_count >= 2 * HTTP_COUNTED_MAX && close_unused(http))
         continue;
     counted_t *counted = calloc(1, sizeof(*counted));
     if (counted == NULL)
         return CAKE_ENOMEM;
-    int err = cake_types_open(http->options.store, keyspace, NULL, &counted->types);
+    const cake_types_options_t options = {.size = sizeof(options), .read_level = read_level};
+    int err = cake_types_open(http->options.store, keyspace, &options, &counted->types);
     if (err != 0) {
         free(counted);
         return err;
     }
     snprintf(counted->keyspace, sizeof(counted->keyspace), "%s", keyspace);
+    counted->read_level = read_level;
     http->counted_count++;
     *out = counted;
     return 0;
@@ -79,12 +82,12 @@ int counters_hold(request_t *request, cake_types_t **out)
     int err = 0;
     pthread_mutex_lock(&http->counted_lock); /* the loop never takes it, so opening may wait for the loop */
     counted_t **at = &http->counted, *counted;
-    while (*at != NULL && strcmp((*at)->keyspace, request->keyspace) != 0)
+    while (*at != NULL && ((*at)->read_level != request->read_level || strcmp((*at)->keyspace, request->keyspace) != 0))
         at = &(*at)->next;
     if ((counted = *at) != NULL)
         *at = counted->next;
     else
-        err = open_counted(http, request->keyspace, &counted);
+        err = open_counted(http, request->keyspace, request->read_level, &counted);
     if (err == 0) {
         err = request->changes_counters && !may_change(http, counted) ? CAKE_EBUSY : 0;
         counted->next = http->counted;
@@ -109,6 +112,7 @@ void counters_end(request_t *request)
     pthread_mutex_lock(&request->http->counted_lock);
     counted->requests--;
     pthread_mutex_unlock(&request->http->counted_lock);
+    request->counted = NULL;
 }
 
 void counters_close(http_t *http)
@@ -270,17 +274,29 @@ static bool reread_document(request_t *request, cake_hlc_t read)
 
 /* A write that commits between the two reads would leave the old document without its increments. If that happens in
  * every try, the last document was written during this request, and is a current value even without increments. */
-int counters_add_to_document(request_t *request)
+static int add_to_document(request_t *request)
 {
     cake_types_t *types;
-    if (!counters_extend_documents(request))
-        return 0;
     int err = counters_hold(request, &types);
     for (unsigned tries = 1; err == 0; tries++) {
         const cake_hlc_t read = cake_doc_timestamp(request->answer.doc);
         err = cake_counter_sum(types, cake_key_bytes(request->key, request->key_len), &request->answer.doc);
         if (err == 0 && (tries == SUM_TRIES || !reread_document(request, read)))
             break;
+    }
+    return err;
+}
+
+/* Until all replicas are upgraded, the level applies only to the document. */
+int counters_add_to_document(request_t *request)
+{
+    if (!counters_extend_documents(request))
+        return 0;
+    int err = add_to_document(request);
+    if (err == CAKE_EVERSION && request->read_level != CAKE_NONE) {
+        counters_end(request);
+        request->read_level = CAKE_NONE;
+        err = add_to_document(request);
     }
     (void)request_explain_shard(request, err);
     return err == CAKE_ECONFLICT ? 0 : err; /* A voter of version 0.4.0 may refuse to read counters. */

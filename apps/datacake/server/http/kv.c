@@ -324,7 +324,8 @@ httpd_next_t kv_get(request_t *request)
     cake_store_t *store = request->http->options.store;
     if (!request_take_room(request, 0))
         return request_wait_or_refuse(request);
-    const bool has_level = request->has_level && request->level != CAKE_NONE;
+    const bool has_level =
+        request->route->collection == COLLECTION_NONE && request->has_level && request->level != CAKE_NONE;
     const bool may_forward =
         request->route->collection == COLLECTION_NONE && cake_store_shard_count(store, request->keyspace) > 0;
     if (!request->is_started && (has_level || may_forward)) {
@@ -336,8 +337,8 @@ httpd_next_t kv_get(request_t *request)
             request_not_started(request, err);
         return HTTPD_GO_ON;
     }
-    const bool may_block =
-        request->route->collection != COLLECTION_NONE || (may_forward && counters_extend_documents(request));
+    const bool may_block = request->route->collection != COLLECTION_NONE ||
+                           ((has_level || may_forward) && counters_extend_documents(request));
     const int err = may_block ? request_call(request, BLOCKING_READ, complete_read) : complete_read(request);
     if (err == REQUEST_WAITS)
         return HTTPD_GO_ON;

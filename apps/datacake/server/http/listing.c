@@ -130,8 +130,8 @@ static int scan_keyspace(listing_t *listing, const cake_scan_t *range, cake_doc_
     if (listing->shards != NULL)
         return cake_store_scan_local(request->http->options.store, request->keyspace, listing->shards,
                                      listing->shard_count, range, fn, arg);
-    return cake_store_scan_explained(request->http->options.store, request->keyspace, range, fn, arg, listing->why,
-                                     sizeof(listing->why));
+    return cake_store_scan_at(request->http->options.store, request->keyspace, range, request->read_level, fn, arg,
+                              listing->why, sizeof(listing->why));
 }
 
 /* The store keeps only its last message, so the thread of the failed call copies that message. Returns err. */
@@ -463,12 +463,11 @@ static int choose_local_shards(listing_t *listing)
     return listing->shards != NULL ? 0 : CAKE_ENOMEM;
 }
 
-/* Returns 0 when the first page may be made, WAITS or an error. */
+/* Returns 0 when the first page may be made, WAITS or an error. A quorum scan catches up once for all pages and shards,
+ * and also works with older nodes. At the other levels, every read passes its own barrier. */
 static int prepare(listing_t *listing)
 {
     request_t *request = listing->request;
-    if (request->has_level && request->level != CAKE_NONE && request->level != CAKE_QUORUM)
-        request_refuse(request, 400, "invalid_argument", "the consistency of a listing must be none or quorum");
     const bool is_local = request_query_flag(request, "local");
     const bool is_sharded = cake_store_shard_count(request->http->options.store, request->keyspace) > 0;
     if (is_local && is_sharded && request->has_level && request->level != CAKE_NONE)
@@ -477,8 +476,9 @@ static int prepare(listing_t *listing)
         return CAKE_EINVAL;
     if (is_local && is_sharded)
         return listing->shards != NULL ? 0 : choose_local_shards(listing);
-    if (listing->is_prepared || !request->has_level || request->level == CAKE_NONE)
+    if (listing->is_prepared || !request->has_level || request->level != CAKE_QUORUM || is_of_one_collection(listing))
         return 0;
+    request->read_level = CAKE_NONE;
     const int err = request_call_apart(request, BLOCKING_READ, begin_quorum_scan);
     listing->is_prepared = err == 0;
     return err;

@@ -231,6 +231,8 @@ static void check_query(request_t *request)
     if (cake_consistency_parse(level, &request->level) != 0)
         request_refuse(request, 400, "invalid_argument",
                        "consistency must be none, one, two, three, quorum, local_quorum, each_quorum or all");
+    else if (request->method == METHOD_GET)
+        request->read_level = request->level;
 }
 
 /* An address, a name that no stranger can give out (one without a dot, or of .localhost), or one of the operator. */

@@ -130,9 +130,10 @@ typedef struct request {
     size_t key_len;
     cake_consistency_t level;
     bool has_level;
-    uint64_t ttl_ms;     /* of what it puts; 0: that stays */
-    cake_hlc_t seen;     /* the stamp that the client sent; 0: none */
-    cake_hlc_t expected; /* with has_expected: the stamp that the document must have; 0: there must be none */
+    cake_consistency_t read_level; /* Scans and the reads of counters and collections use this level. */
+    uint64_t ttl_ms;               /* of what it puts; 0: that stays */
+    cake_hlc_t seen;               /* the stamp that the client sent; 0: none */
+    cake_hlc_t expected;           /* with has_expected: the stamp that the document must have; 0: there must be none */
     bool has_expected;
     bool expects_any; /* the document must exist, in any version */
 

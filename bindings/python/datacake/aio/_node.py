@@ -174,16 +174,19 @@ class Node:
         _c.check(err)
 
     @overload
-    def keyspace(self, name: str, *, level: Level = ...) -> Keyspace[bytes]: ...
+    def keyspace(self, name: str, *, level: Level = ..., read_level: Level = ...) -> Keyspace[bytes]: ...
     @overload
-    def keyspace(self, name: str, codec: Codec[V], *, level: Level = ...) -> Keyspace[V]: ...
-    def keyspace(self, name: str, codec: Codec[Any] = BYTES, *, level: Level = Level.QUORUM) -> Keyspace[Any]:
+    def keyspace(self, name: str, codec: Codec[V], *, level: Level = ..., read_level: Level = ...) -> Keyspace[V]: ...
+    def keyspace(self, name: str, codec: Codec[Any] = BYTES, *, level: Level = Level.QUORUM,
+                 read_level: Level = Level.NONE) -> Keyspace[Any]:
         """Return the keyspace with this name. A keyspace is created by the first write to it.
 
         :param codec: The codec that converts values to and from bytes. Default: values are ``bytes``.
         :param level: The default consistency level for writes to the keyspace, including its counters and collections.
+        :param read_level: The consistency level of all reads and scans, including those of counters and collections.
+            Default: only the serving replica's copy is read.
         """
-        return Keyspace(self._runtime, name, _c.codec(codec), level)
+        return Keyspace(self._runtime, name, _c.codec(codec), level, read_level)
 
     @overload
     def register(self, keyspace: str, key: str) -> Register[bytes]: ...
@@ -319,19 +322,21 @@ class Node:
         await operate(self._runtime, timeout, progress, action=lib.CAKE_CLUSTER_DELETE_KEYSPACE, keyspace=c_name(name))
 
     async def copy_keyspace(self, source: str, target: str, *, shards: int | None = None, replicas: int | None = None,
-                            confirm: bool = False) -> None:
+                            confirm: bool = False, until_idle: Duration | None = None) -> None:
         """Copy a keyspace into a new or empty sharded keyspace, with its counters, collections and TTLs.
 
-        The target rejects all requests until the copy has finished. After an exception, repeat the call.
+        The target rejects all requests until the copy has finished. After an exception, repeat the call. The source may
+        keep changing, and the copy has at least every write that was acknowledged before the call.
 
         :param shards: The number of shards of a new target. Default: 64.
         :param replicas: The number of replicas of a new target. Default: 3.
-        :param confirm: ``True`` accepts the copy even if the source has changed meanwhile.
+        :param confirm: ``True`` accepts the copy even if it has missed changes of the source.
+        :param until_idle: The copy follows the source until that has not changed for this time. Default: no wait.
         :raises NotFoundError: The source is empty.
         :raises ConflictError: The target has documents.
-        :raises ConfirmationRequiredError: The source has changed during the copy.
+        :raises ConfirmationRequiredError: The copy has missed changes of the source.
         """
-        await copy_keyspace(self._runtime, source, target, shards, replicas, confirm)
+        await copy_keyspace(self._runtime, source, target, shards, replicas, confirm, until_idle)
 
     async def shards(self) -> Shards:
         """Ask all live nodes for the status of the sharded keyspaces. The call takes at most two seconds."""

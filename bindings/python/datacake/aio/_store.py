@@ -230,16 +230,17 @@ class Collection(abc.ABC, Generic[V]):
               limit: int, shards: Any = None) -> list[Letter]:
         scan = ffi.new("cake_scan_t *", {"prefix": _c.borrowed(prefix), "after": _c.borrowed(after), "limit": limit,
                                          "keys_only": keys_only})
-        function, local = ("scan", ()) if shards is None else ("scan_local", (shards, len(shards)))
-        return self._runtime.rows(f"{self._family}_{function}", *target, *local, scan, lib.on_row,
-                                  max_bytes=limit and _PAGE_BYTES)
+        return self._scan(target, scan, shards, limit and _PAGE_BYTES)
+
+    def _scan(self, target: tuple[Any, bytes], scan: Any, shards: Any, max_bytes: int) -> list[Letter]:
+        return self._runtime.rows(f"{self._family}_scan", *target, scan, lib.on_row, max_bytes=max_bytes)
 
 
 class Keyspace(Collection[V]):
     """A named set of documents, of which every node has a copy unless the keyspace is sharded.
 
     Get a keyspace from :meth:`Node.keyspace`. If two nodes write the same key, the write with the later timestamp wins
-    on all nodes. Reads use this node's copy, unless you pass a consistency level to :meth:`entry`.
+    on all nodes. Reads use this node's copy, unless the keyspace has a ``read_level``.
 
     A key is 1 to 511 bytes long in UTF-8. The counters and collections of a keyspace do not appear among its keys.
     ``datacake.Keyspace`` is a mutable mapping; ``datacake.aio.Keyspace`` has only the methods.
@@ -247,11 +248,15 @@ class Keyspace(Collection[V]):
 
     _family = "store"
 
+    def __init__(self, runtime: Runtime, name: str, codec: Codec[V], level: Level, read_level: Level) -> None:
+        super().__init__(runtime, name, codec, level)
+        self._read_level = Level(read_level)
+
     async def entry(self, key: str, *, level: Level | None = None) -> Entry[V] | None:
         """Return the value of ``key`` with its version and expiry time, or ``None`` if the key does not exist.
 
         :param level: The consistency level of the read. The newest value among that many replicas is returned. Default:
-            only this node's copy is read.
+            the ``read_level`` of the keyspace.
         """
         if level is None:
             return await super().entry(key)
@@ -358,12 +363,20 @@ class Keyspace(Collection[V]):
         return self._runtime.store, _c.name(self.name)
 
     async def _types(self) -> Any:
-        return await self._runtime.types(_c.name(self.name))
+        return await self._runtime.types(_c.name(self.name), self._read_level.value)
 
     async def _read(self, key: _c.Key) -> Letter:
+        if self._read_level != Level.NONE:
+            return await self._runtime.ask("store_get_at", *await self._target(), key, self._read_level.value)
         if is_blocking.get():  # saves the way through two other threads
             return self._runtime.document("store_get", *await self._target(), key)
         return await self._runtime.ask("store_get", *await self._target(), key)
+
+    def _scan(self, target: tuple[Any, bytes], scan: Any, shards: Any, max_bytes: int) -> list[Letter]:
+        rows = functools.partial(self._runtime.rows, max_bytes=max_bytes)
+        if shards is not None:
+            return rows("store_scan_local", *target, shards, len(shards), scan, lib.on_row)
+        return rows("store_scan_at", *target, scan, self._read_level.value, lib.on_row, last=(ffi.NULL, 0))
 
     async def _first(self, keys_only: bool) -> Letter | None:
         row = await super()._first(keys_only)

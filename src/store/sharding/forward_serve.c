@@ -1,0 +1,153 @@
+/* forward_serve.c is the voter's side of forward.h. It admits requests, runs their handlers, and queues the replies. */
+#include "store/documents/lane.h"
+#include "store/reading/barrier.h"
+#include "store/replicas/peers.h"
+#include "store/sharding/forward_private.h"
+#include "store/sharding/poll.h"
+
+typedef struct {
+    cake__forwarded_t request;
+    cake__peer_t *peer; /* The origin is NULL if it is this node. */
+    uint64_t id;
+    unsigned kind;
+    uint8_t bytes[];
+} served_t;
+
+void cake__forward_handle(cake_store_t *store, cake__forward_kind_t kind, cake__forwarded_fn handler, void *arg)
+{
+    forwarding_of(store)->handlers[kind] = (struct cake__forward_handler){handler, arg};
+}
+
+void cake__forward_free_reply(cake_store_t *store, cake__list_t *link)
+{
+    reply_t *reply = CAKE_CONTAINER_OF(link, reply_t, link);
+    forwarding_of(store)->voter_bytes -= sizeof *reply + reply->len;
+    cake__list_remove(link);
+    cake__free(store->alloc, reply);
+}
+
+bool cake__forward_send_reply(cake_store_t *store, cake__peer_t *origin, uint64_t id, int refusal, cake_slice_t body)
+{
+    if (origin == NULL) {
+        cake__forward_take_reply(store, id, refusal, body);
+        return true;
+    }
+    const size_t most = body.len + 2 + sizeof id + CAKE__VARINT_MAX;
+    reply_t *reply = store->state == CAKE__STORE_RUNNING ? cake__malloc(store->alloc, sizeof *reply + most) : NULL;
+    if (reply == NULL)
+        return false;
+    cake__buf_t out = {.data = reply->bytes, .capacity = most, .max = most};
+    cake__put_u8(&out, REPLY_KIND);
+    cake__put_u64(&out, id);
+    cake__put_u8(&out, (uint8_t)-refusal);
+    cake__put_string(&out, body);
+    reply->len = out.len;
+    cake__list_init(&reply->link);
+    cake__list_push_back(&origin->sharding.replies, &reply->link);
+    forwarding_of(store)->voter_bytes += sizeof *reply + reply->len;
+    flush_later(store);
+    return true;
+}
+
+static void end_serving(served_t *served)
+{
+    cake_store_t *store = served->request.shard->store;
+    CAKE_ASSERT((atomic_load(&served->request.shard->pins) & ~CAKE__SHARD_CLOSED) > 0);
+    CAKE_ASSERT(forwarding_of(store)->voter_bytes >= sizeof *served + served->request.body.len);
+    cake__shard_unpin(served->request.shard);
+    forwarding_of(store)->voter_bytes -= sizeof *served + served->request.body.len;
+    cake__free(store->alloc, served);
+    store->lanes->reads_running--;
+    cake__store_check_stopped(store);
+}
+
+/* Reads leave half of the memory to the writes, whose replies cannot be refused. */
+void cake__forwarded_reply(cake__forwarded_t *request, const cake__buf_t *reply)
+{
+    served_t *served = CAKE_CONTAINER_OF(request, served_t, request);
+    cake_store_t *store = request->shard->store;
+    const bool is_repeatable = request->stamp_limit == UINT64_MAX;
+    int err = reply->len > CAKE__FORWARD_BYTES_MAX ? CAKE_ETOOBIG : reply->err;
+    if (is_repeatable && served->peer != NULL && !cake__list_is_empty(&served->peer->sharding.replies) &&
+        forwarding_of(store)->voter_bytes + reply->len > store->options.pending_bytes / 2)
+        err = CAKE_EBUSY;
+    if (err == 0 && !cake__forward_send_reply(store, served->peer, served->id, 0, cake__buf_slice(reply)))
+        err = CAKE_ENOMEM;
+    if (err != 0 && is_repeatable)
+        cake__forwarded_refuse(request, err);
+    else
+        end_serving(served);
+}
+
+void cake__forwarded_refuse(cake__forwarded_t *request, int err)
+{
+    served_t *served = CAKE_CONTAINER_OF(request, served_t, request);
+    (void)cake__forward_send_reply(request->shard->store, served->peer, served->id, err, cake__slice(NULL, 0));
+    end_serving(served);
+}
+
+static int check_request(cake_store_t *store, unsigned kind, const cake__forwarded_t *request)
+{
+    const cake__forwarding_t *forwarding = forwarding_of(store);
+    if (kind >= CAKE__FORWARD_KINDS || forwarding->handlers[kind].fn == NULL)
+        return CAKE_EUNAVAILABLE;
+    if (request->shard == NULL ||
+        !(kind == CAKE__FORWARD_EXPORT ? cake__shard_is_voter(request->shard) : cake__shard_is_local(request->shard)))
+        return CAKE_ENOTJOINED;
+    const bool is_full =
+        forwarding->voter_bytes > 0 && forwarding->voter_bytes + request->body.len > store->options.pending_bytes;
+    return is_full || clock_now(store) >= request->stamp_limit ? CAKE_EBUSY : 0;
+}
+
+static int check_copy(cake__store_shard_t *shard, demand_t demand)
+{
+    if (demand.age_ms != 0 && !cake__shard_has_quorum_writes(shard, demand.age_ms)) {
+        cake__polls_hasten(shard->store);
+        return CAKE_ECONSISTENCY;
+    }
+    return demand.needs_current && cake__shard_is_behind(shard) ? IS_BEHIND : 0;
+}
+
+static void run_handler(served_t *served)
+{
+    const struct cake__forward_handler *handler = &forwarding_of(served->request.shard->store)->handlers[served->kind];
+    handler->fn(&served->request, handler->arg);
+}
+
+/* The shard may have left this node, or the handler may have been removed, while the barrier ran. */
+static void on_barrier(const cake_result_t *result, void *arg)
+{
+    served_t *served = arg;
+    cake_store_t *store = served->request.shard->store;
+    int err = store->state == CAKE__STORE_RUNNING ? result->err : CAKE_ECLOSED;
+    err = err != 0 ? err : check_request(store, served->kind, &served->request);
+    if (err == 0)
+        run_handler(served);
+    else
+        cake__forwarded_refuse(&served->request, err);
+}
+
+void cake__forward_serve(cake_store_t *store, cake__peer_t *origin, uint64_t id, unsigned kind, demand_t demand,
+                         cake__forwarded_t request)
+{
+    cake__forwarding_t *forwarding = forwarding_of(store);
+    int err = check_request(store, kind, &request);
+    err = err != 0 ? err : check_copy(request.shard, demand);
+    served_t *served = err == 0 ? cake__malloc(store->alloc, sizeof *served + request.body.len) : NULL;
+    if (served == NULL) {
+        (void)cake__forward_send_reply(store, origin, id, err != 0 ? err : CAKE_ENOMEM, cake__slice(NULL, 0));
+        return;
+    }
+    *served = (served_t){.request = request, .peer = origin, .id = id, .kind = kind};
+    if (request.body.len > 0)
+        memcpy(served->bytes, request.body.data, request.body.len);
+    served->request.body.data = served->bytes;
+    forwarding->voter_bytes += sizeof *served + request.body.len;
+    store->lanes->reads_running++;
+    cake__shard_retain(request.shard);
+    if (demand.read_level == CAKE_NONE)
+        run_handler(served);
+    else if ((err = cake__read_barrier(store, cake__slice_str(request.shard->name),
+                                       cake__forwarded_level(&request, demand.read_level), on_barrier, served)) != 0)
+        cake__forwarded_refuse(&served->request, err);
+}
