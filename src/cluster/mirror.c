@@ -1,20 +1,20 @@
 /* mirror.c implements mirror.h. */
 #include "cluster/mirror.h"
 
+#include "store/reading/read.h"
+
 #define PENDING_BYTES (1u << 20)
 
-/* The watch has credit for one change at a time, because a single value can be large. The target expires its records by
- * itself. */
+/* The watch has credit for one change at a time, because a single value can be large. Keys keep expiring after the last
+ * client has stopped, so neither expiries nor collection tombstones count as changes. */
 static void on_change(void *arg, const cake_change_t *change)
 {
     cake__mirror_t *mirror = arg;
     mirror->is_reset |= change->is_reset;
     if (mirror->is_reset)
         return;
-    if (!change->is_expired) {
-        cake__put_changed_record(&mirror->pending, change);
-        mirror->reported++;
-    }
+    cake__put_changed_record(&mirror->pending, change);
+    mirror->reported += !change->is_expired && !(change->is_delete && cake__is_wipe_or_lease(change->key));
     mirror->is_paused = mirror->pending.len >= PENDING_BYTES || mirror->pending.err != 0;
     if (!mirror->is_paused)
         (void)cake_watch_grant(mirror->watch, 1);
@@ -39,6 +39,8 @@ static int take_pending(void *arg)
     const cake__buf_t empty = mirror->taken;
     mirror->taken = mirror->pending;
     mirror->pending = empty;
+    if (mirror->changes != mirror->reported || mirror->is_paused)
+        mirror->changed_ns = cake__now_ns(mirror->transfer->node->env);
     mirror->changes = mirror->reported;
     mirror->has_gap = mirror->is_reset;
     mirror->has_backlog = mirror->is_paused;
@@ -50,13 +52,10 @@ int cake__mirror_apply(cake__mirror_t *mirror, cake__sharded_t *target, uint64_t
 {
     if (mirror->watch == NULL)
         return 0;
-    cake_env_t *env = mirror->transfer->node->env;
-    int err = cake__run_on_loop(env, take_pending, mirror);
+    int err = cake__run_on_loop(mirror->transfer->node->env, take_pending, mirror);
     err = err != 0 ? err : mirror->taken.err;
-    if (err == 0 && mirror->taken.len > 0) {
-        mirror->changed_ns = cake__now_ns(env);
+    if (err == 0 && mirror->taken.len > 0)
         err = cake__transfer_write(mirror->transfer, target, load, cake__buf_slice(&mirror->taken));
-    }
     cake__buf_free(&mirror->taken);
     return err;
 }

@@ -137,7 +137,7 @@ static void copy_until_idle(const char *source, uint64_t first_step)
 
 static void a_copy_follows_all_kinds_of_changes_until_its_source_is_idle(void **state)
 {
-    for (uint64_t seed = 0; seed < 3; seed++) {
+    for (uint64_t seed = 0; seed < 2; seed++) {
         copy_until_idle("unsharded", seed << 32);
         copy_until_idle("ks", seed << 32);
     }

@@ -44,16 +44,13 @@ static void put_lease(cake__buf_t *out, cake__page_record_t record, cake__lease_
     cake__buf_free(&value);
 }
 
-/* A delete becomes a record that has already expired. A collection tombstone stays one, because the source reports the
- * elements that it removes only gradually. */
+/* A delete becomes a record that has already expired. So does a collection tombstone, because the watch also reports
+ * each element that the tombstone removes. */
 void cake__put_changed_record(cake__buf_t *out, const cake_change_t *change)
 {
     cake__page_record_t record = {change->key, change->value, change->timestamp, change->expires_ms};
     cake__lease_t lease;
-    if (change->is_delete && cake__is_wipe_or_lease(change->key) &&
-        ((const uint8_t *)change->key.data)[1] == CAKE__WIPE_KIND)
-        record.value = cake__slice_str(CAKE__WIPE_VALUE_2);
-    else if (change->is_delete)
+    if (change->is_delete)
         record.expires_ms = CAKE__GONE_MS;
     if (!change->is_delete && cake__lease_decode(change->key, change->value, &lease))
         put_lease(out, record, lease);

@@ -42,7 +42,7 @@ typedef struct cake__page_tally {
     uint64_t records;
     uint64_t lasting;  /* This many records do not expire before lasting_ms. */
     uint64_t digest;   /* This is the sum of the hashes of those records. */
-    cake_hlc_t newest; /* This is the timestamp of the latest write. */
+    cake_hlc_t newest; /* Only a copy on a node of version 0.4.0 uses this timestamp of the latest write. */
 } cake__page_tally_t;
 
 /* A pager reads one keyspace or shard. Each page replaces `records`, and adds to the tally. */
