@@ -16,7 +16,7 @@
 #define RETRY_MS        30000u
 #define DELAY_MS_MIN    3000u
 #define DELAY_MS_MAX    600000u
-#define BYTES_PER_MS    (UINT64_C(128) << 10) /* The delay grows by a second forevery 128 MiB of the file. */
+#define BYTES_PER_MS    (UINT64_C(128) << 10) /* The delay grows by a second for every 128 MiB of the file. */
 #define PENALTY_MS_MIN  60000u
 #define PENALTY_MS_MAX  3600000u
 
