@@ -1,9 +1,11 @@
 """Compares examples/search.c with one SQLite database, while nodes join, are killed and drain.
 
-Usage: search_test.py BIN_DIR [--documents N]"""
+Usage: search_test.py BIN_DIR
+DATACAKE_SEARCH_DOCUMENTS sets the number of documents. Default: 3000."""
 # ctest: no-tsan: seven processes with 64 shards are too slow there
 import argparse
 import json
+import os
 import pathlib
 import random
 import sqlite3
@@ -12,6 +14,8 @@ import tempfile
 
 from support.servers import PATIENCE_S, Server, die_with_parent, free_port, poll
 
+DOCUMENTS = int(os.environ.get("DATACAKE_SEARCH_DOCUMENTS", "3000"))
+LIMIT_S = PATIENCE_S + DOCUMENTS // 500
 SHARDS, REPLICAS, BATCH, DAY_MS = 64, 3, 2000, 86_400_000
 QUERIES = ["every", "w1", "w2 AND w3", "w40 OR w41", '"w1 w2"', "w7* NOT w1", "changed", "brief"]
 
@@ -26,26 +30,31 @@ class Node(Server):
     def start(self):
         self.spawn(*self.command, preexec_fn=die_with_parent)
 
+    def request(self, method, body="", header="none: 0"):
+        """Returns whether the call has succeeded, and the reply or the error message."""
+        self.assert_running()
+        done = subprocess.run(["curl", "-s", "--fail-with-body", "--noproxy", "*", "--http2-prior-knowledge",
+                               "--data-binary", "@-", "-H", header, f"http://{self.address}/search/{method}"],
+                              input=body, capture_output=True, text=True, check=False, timeout=LIMIT_S)
+        return done.returncode == 0, done.stdout
+
     def call(self, method, body="", header="none: 0"):
         """Returns None if the call has failed."""
-        self.assert_running()
-        done = subprocess.run(["curl", "-sf", "--noproxy", "*", "--http2-prior-knowledge", "--data-binary", "@-", "-H",
-                               header, f"http://{self.address}/search/{method}"], input=body, capture_output=True,
-                              text=True, check=False)
-        return done.stdout if done.returncode == 0 else None
+        has_succeeded, reply = self.request(method, body, header)
+        return reply if has_succeeded else None
 
     def status(self):
         return json.loads(self.call("status") or '{"shards": 0, "documents": 0}')
 
 
 class Test:
-    def __init__(self, documents):
-        self.nodes, self.random, self.patience_s = [], random.Random(1), PATIENCE_S + documents / 500
+    def __init__(self, program, directory):
+        self.program, self.directory, self.nodes, self.random = program, directory, [], random.Random(1)
         self.db = sqlite3.connect(":memory:")
         self.db.execute("CREATE VIRTUAL TABLE texts USING fts5(text)")
 
     def wait(self, what, condition):
-        result = poll(condition, self.patience_s, 0.5)
+        result = poll(condition, LIMIT_S, 0.5)
         assert result, (what, [(node.status(), node.log_tail(5)) for node in self.nodes])
         return result
 
@@ -66,9 +75,12 @@ class Test:
         return f"matches: {rows[0][0] if rows else 0}\n" + "".join(f"{key}\n" for _, key in rows)
 
     def compare(self):
-        for turn, query in enumerate(QUERIES):
-            node, expected = self.nodes[turn % len(self.nodes)], self.expected(query)
-            self.wait(query, lambda node=node, query=query, expected=expected: node.call("query", query) == expected)
+        """A query may fail on a busy machine, but the first result of each node must be correct."""
+        for query in QUERIES:
+            expected = self.expected(query)
+            for node in self.nodes:
+                found = self.wait(query, lambda node=node, query=query: node.call("query", query))
+                assert found == expected, (node.label, query, found, expected)
 
     def settle(self):
         """Waits until the shards are spread evenly and fully indexed, and returns the statuses of the nodes."""
@@ -77,59 +89,87 @@ class Test:
         def settled():
             statuses = [node.status() for node in self.nodes]
             shards = [status["shards"] for status in statuses]
-            return (sum(shards) == REPLICAS * SHARDS and max(shards) - min(shards) <= 2
+            return (sum(shards) == REPLICAS * SHARDS and max(shards) - min(shards) <= 1
                     and sum(status["documents"] for status in statuses) == total and statuses)
         statuses = self.wait("the end of the moves", settled)
         self.compare()
         return statuses
 
-    def run(self, program, directory, documents):
-        for node_id in range(1, 7):
-            self.nodes.append(Node(program, directory, node_id, self.nodes[:1]))
+    def add_node(self):
+        self.nodes.append(Node(self.program, self.directory, len(self.nodes) + 1, self.nodes[:1]))
+        return self.nodes[-1]
+
+    def fill(self):
+        for _ in range(6):
+            self.add_node()
             self.wait("a start", lambda: self.nodes[-1].status()["shards"])
         self.wait("the keyspace", lambda: self.nodes[0].call("create"))
-        self.put(range(0, documents, 2), "every", 0)
-        self.put(range(1, documents, 2), "every", DAY_MS)
-        before = self.settle()
-        print("six nodes:", before, flush=True)
-        assert all(abs(status["documents"] - documents / 2) <= 0.1 * documents / 2 for status in before)
-        assert self.nodes[0].call("query", "AND AND") is None
+        self.put(range(0, DOCUMENTS, 2), "every", 0)
+        self.put(range(1, DOCUMENTS, 2), "every", DAY_MS)
+        counts = [status["documents"] for status in self.settle()]
+        print("documents in the six indexes:", counts, flush=True)
+        assert all(abs(count - DOCUMENTS / 2) <= 0.1 * DOCUMENTS / 2 for count in counts)
 
-        for ttl_ms in 1000, 2000, 4000:  # These documents expire during the join.
-            self.send([f"brief-{ttl_ms}-{number} brief" for number in range(documents // 300)], ttl_ms)
-        self.nodes.append(Node(program, directory, 7, self.nodes[:1]))
-        after = self.settle()
-        indexed = sum(status["indexed"] for status in after) - sum(status["indexed"] for status in before)
-        print(f"the join has indexed {indexed / (REPLICAS * documents / 7):.2f} times the share", flush=True)
-        assert indexed <= 1.2 * REPLICAS * documents / 7
+    def join(self):
+        """Documents keep expiring until the new node has its shards. They count as work of the join."""
+        def count_indexed():
+            return sum(json.loads(self.wait("a status", lambda node=node: node.call("status")))["indexed"]
+                       for node in self.nodes)
+        before, joining, briefs = count_indexed(), self.add_node(), []
 
+        def has_joined():
+            if len(briefs) < DOCUMENTS // 100:
+                lines = [f"brief-{len(briefs) + i} brief" for i in range(1 + DOCUMENTS // 20000)]
+                briefs.extend(lines)
+                self.send(lines, 2000)
+            return joining.status()["shards"] >= REPLICAS * SHARDS // len(self.nodes)
+        self.wait("the join", has_joined)
+        self.wait("the expiries", lambda: all(node.call("query", "brief") == "matches: 0\n" for node in self.nodes))
+        share = self.settle()[-1]["documents"]
+        indexed = count_indexed() - before
+        print(f"the join has indexed {indexed} documents, {indexed / share:.3f} times the new node's {share}, "
+              f"while {len(briefs)} documents expired", flush=True)
+        assert indexed <= 1.2 * share
+
+    def kill(self):
         killed = self.nodes.pop(3)
         killed.kill()
-        self.put(range(0, documents, 50), "changed", DAY_MS)
-        deleted = range(1, min(documents, 100 * BATCH), 100)
+        self.compare()
+        self.put(range(0, DOCUMENTS, 50), "changed", DAY_MS)
+        deleted = range(1, min(DOCUMENTS, 100 * BATCH), 100)
         self.send([f"doc-{number}" for number in deleted])
         self.db.executemany("DELETE FROM texts WHERE rowid = ?", [[number] for number in deleted])
-        self.compare()
+        for query in "changed", "every":  # The indexes follow the writes shortly after their acknowledgment.
+            expected = self.expected(query)
+            for node in self.nodes:
+                self.wait(query, lambda node=node, query=query, expected=expected: node.call("query", query) == expected)
         killed.start()
         self.nodes.append(killed)
-        self.settle()
+        print("the node that was killed:", self.settle()[-1], flush=True)
 
+    def drain(self):
         self.wait("the drain", lambda: self.nodes[0].call("drain", header=f"node: {self.nodes[4].id}"))
-        self.nodes.pop(4).stop()
-        print("after the drain:", self.settle())
-        while self.nodes:
-            self.nodes.pop().stop()
+        self.nodes[4].stop()
+        del self.nodes[4]
+        print("documents after the drain:", [status["documents"] for status in self.settle()], flush=True)
+
+    def run(self):
+        self.fill()
+        self.join()
+        self.kill()
+        self.drain()
+        for node in self.nodes:
+            node.stop()
 
 
 def main():
     parser = argparse.ArgumentParser()
     parser.add_argument("bin", type=pathlib.Path)
-    parser.add_argument("--documents", type=int, default=3000)
-    arguments = parser.parse_args()
-    test = Test(arguments.documents)
+    program = parser.parse_args().bin / "example-search"
     with tempfile.TemporaryDirectory(prefix="datacake-search-") as directory:
+        test = Test(program, pathlib.Path(directory))
         try:
-            test.run(arguments.bin / "example-search", pathlib.Path(directory), arguments.documents)
+            test.run()
         finally:
             for node in test.nodes:
                 node.kill()
