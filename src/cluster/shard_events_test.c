@@ -157,8 +157,15 @@ static void a_local_watch_follows_moves_without_a_reset(void **state)
     voting_close(&voting);
 }
 
+static void count_reset_lines(void *count, cake_log_level_t level, const char *message)
+{
+    *(int *)count += strstr(message, "keyspace ks: a watch starts over") != NULL;
+}
+
 static void a_missed_expiry_resets_its_shard(void **state)
 {
+    int lines = 0;
+    const cake_log_t log = {count_reset_lines, &lines, CAKE_LOG_INFO};
     voting_t voting = {0};
     indexer_t indexer = {.only_local = true};
     sharded_open(&voting, 3, 8, 3, NULL);
@@ -168,9 +175,11 @@ static void a_missed_expiry_resets_its_shard(void **state)
     pass_ms(&voting, 2000);
     cake_watch_stop(indexer.watch);
     pass_ms(&voting, 30000);
+    store_at(&voting, 2)->log = &log;
     follow(&voting, 2, &indexer, 1000);
     assert_current(&voting, 2, &indexer);
     assert_int_equal(indexer.events[CAKE_WATCH_RESET], 1);
+    assert_int_equal(lines, 1);
     voting_close(&voting);
 }
 
@@ -196,6 +205,131 @@ static void a_slow_reader_is_not_reset(void **state)
         assert_current(&voting, 2, &indexers[i]);
         assert_int_equal(indexers[i].events[CAKE_WATCH_RESET], 0);
     }
+    voting_close(&voting);
+}
+
+/* The reader always lags by a few keys. In total, the expired keys exceed what a watch may queue. */
+static void steady_expiries_do_not_reset_a_reader_that_keeps_up(void **state)
+{
+    enum { ROUNDS = 110 };
+    static uint8_t keys[KEYS][CAKE_KEY_MAX];
+    voting_t voting = {0};
+    indexer_t indexer = {.only_local = true};
+    const cake_write_options_t options = {.size = sizeof options, .level = CAKE_QUORUM, .may_split = true};
+    cake_edit_t edits[KEYS];
+    for (uint8_t key = 0; key < KEYS; key++) {
+        keys[key][0] = key;
+        edits[key] = (cake_edit_t){cake_key_bytes(keys[key], CAKE_KEY_MAX), "v", 1};
+    }
+    sharded_open(&voting, 3, 1, 3, NULL);
+    for (int round = 0; round < ROUNDS; round++) {
+        for (uint8_t key = 0; key < KEYS; key++) {
+            keys[key][1] = (uint8_t)round;
+            edits[key].ttl_ms = 10000 + 1000 * (uint64_t)round;
+        }
+        assert_int_equal(cake_store_write(store_at(&voting, 1), "ks", edits, KEYS, &options, NULL), 0);
+    }
+    follow(&voting, 1, &indexer, ROUNDS * KEYS + 2);
+    pass_ms(&voting, 10000);
+    for (int round = 0; round < ROUNDS; round++) {
+        pass_ms(&voting, 1000);
+        assert_int_equal(cake_watch_grant(indexer.watch, KEYS), 0);
+    }
+    pass_ms(&voting, 1000);
+    assert_int_equal(indexer.events[CAKE_WATCH_RESET], 0);
+    assert_int_equal(indexer.events[CAKE_WATCH_CHANGE], 2 * ROUNDS * KEYS);
+    voting_close(&voting);
+}
+
+/* The reader never catches up with the writes, so some of its old shards are always waiting for a turn. */
+static void a_gained_shard_gets_a_turn_while_others_lag(void **state)
+{
+    voting_t voting = {0};
+    indexer_t indexer = {.only_local = true};
+    const cake_cluster_operation_t drain = {
+        .size = sizeof drain, .action = CAKE_CLUSTER_FORGET, .node_id = 4, .drain = true};
+    sharded_open(&voting, 4, SHARDS, 3, NULL);
+    write_all(&voting, 1, 0);
+    follow(&voting, 1, &indexer, 1000);
+    const int needed = indexer.total, before = assert_current(&voting, 1, &indexer);
+    cake_watch_stop(indexer.watch);
+    indexer = (indexer_t){.only_local = true};
+    follow(&voting, 1, &indexer, (uint64_t)needed);
+    assert_int_equal(indexer.events[CAKE_WATCH_CAUGHT_UP], before);
+    write_all(&voting, 2, 0);
+    assert_int_equal(cake_cluster_operate(voting.cluster.members[1].node, &drain, NULL), 0);
+    for (uint8_t version = 3; version < 80; version++) {
+        write_all(&voting, version, 0);
+        assert_int_equal(cake_watch_grant(indexer.watch, 8), 0);
+    }
+    assert_true(before < SHARDS);
+    assert_int_equal(indexer.events[CAKE_WATCH_CAUGHT_UP], SHARDS);
+    voting_close(&voting);
+}
+
+/* Each value fills a batch, and the reader is slower than the writer, so no shard ever runs out of changes. */
+static void busy_shards_do_not_keep_the_others_from_starting(void **state)
+{
+    enum { BUSY = 8 };
+    static const uint8_t value[256 << 10] = {1};
+    voting_t voting = {0};
+    indexer_t indexer = {0};
+    sharded_open(&voting, 3, BUSY + 1, 1, NULL);
+    for (int round = 0; round < 6; round++) {
+        int written[BUSY + 1] = {0};
+        for (uint8_t key = 0; key < KEYS; key++) {
+            const uint32_t shard = shard_of(&voting, key);
+            if (shard < BUSY && written[shard]++ < 4)
+                assert_int_equal(
+                    cake_store_put(store_at(&voting, 1), "ks", cake_key_bytes(&key, 1), value, sizeof value, CAKE_ALL),
+                    0);
+        }
+        if (round == 0)
+            follow(&voting, 1, &indexer, 1);
+        assert_int_equal(cake_watch_grant(indexer.watch, BUSY), 0);
+        pass_ms(&voting, 500);
+    }
+    assert_true(indexer.shards[BUSY].is_caught_up);
+    voting_close(&voting);
+}
+
+/* A new node cannot check a position before it knows the keyspace. */
+static void a_damaged_position_that_is_found_late_resets_its_shard(void **state)
+{
+    voting_t voting = {0};
+    indexer_t whole = {0};
+    sharded_open(&voting, 3, 4, 3, NULL);
+    write_all(&voting, 1, 0);
+    follow(&voting, 1, &whole, 1000);
+    cake_watch_stop(whole.watch);
+    whole.shards[0].len--;
+    const int id = add_node(&voting);
+    assert_null(sharded_at(&voting, id));
+    follow(&voting, id, &whole, 1000);
+    await_placement(&voting);
+    assert_current(&voting, id, &whole);
+    assert_int_equal(whole.events[CAKE_WATCH_RESET], 1);
+    voting_close(&voting);
+}
+
+/* Documents expire in every shard while the shards move. */
+static void moves_with_expiries_replay_only_the_moved_shards(void **state)
+{
+    voting_t voting = {0};
+    indexer_t whole = {0}, local = {.only_local = true};
+    sharded_open(&voting, 3, SHARDS, 2, NULL);
+    for (uint8_t key = 0; key < KEYS; key++)
+        write_key(&voting, key, 1, key % 2 == 0 ? HOUR : 3000 + 100 * (uint64_t)key);
+    follow(&voting, 1, &whole, 1000);
+    follow(&voting, 1, &local, 1000);
+    add_node(&voting);
+    await_placement(&voting);
+    pass_ms(&voting, 25000);
+    assert_current(&voting, 1, &whole);
+    assert_current(&voting, 1, &local);
+    assert_int_equal(local.events[CAKE_WATCH_RESET], 0);
+    assert_in_range(whole.events[CAKE_WATCH_RESET], 0, SHARDS / 4);
+    assert_in_range(whole.events[CAKE_WATCH_CHANGE], KEYS, KEYS * 3 / 2 + KEYS / 4);
     voting_close(&voting);
 }
 
@@ -339,6 +473,28 @@ static void a_local_scan_fails_if_a_shard_leaves(void **state)
     voting_close(&voting);
 }
 
+/* An empty result would claim that the shards have no documents. */
+static void a_local_scan_fails_until_the_node_knows_its_shards(void **state)
+{
+    voting_t voting = {0};
+    scanned_t scanned = {0};
+    sharded_open(&voting, 3, 8, 3, NULL);
+    write_all(&voting, 1, 0);
+    crash(&voting, 3);
+    cluster_start(&voting.cluster, 3);
+    open_registers(&voting, 3);
+    for (int step = 0; step < 100; step++, pass_ms(&voting, 30)) {
+        scanned.count = 0;
+        const int err = cake_store_scan_local(store_at(&voting, 3), "ks", NULL, 0, NULL, count_doc, &scanned);
+        assert_int_equal(err, scanned.count == KEYS ? 0 : CAKE_EUNAVAILABLE);
+    }
+    assert_int_equal(scanned.count, KEYS);
+    cake_store_t *store = store_at(&voting, add_node(&voting));
+    assert_int_equal(cake_store_scan_local(store, "ks", &(uint32_t){0}, 1, NULL, count_doc, &scanned),
+                     CAKE_EUNAVAILABLE);
+    voting_close(&voting);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -346,10 +502,16 @@ int main(void)
         cmocka_unit_test(a_local_watch_follows_moves_without_a_reset),
         cmocka_unit_test(a_missed_expiry_resets_its_shard),
         cmocka_unit_test(a_slow_reader_is_not_reset),
+        cmocka_unit_test(steady_expiries_do_not_reset_a_reader_that_keeps_up),
+        cmocka_unit_test(a_gained_shard_gets_a_turn_while_others_lag),
+        cmocka_unit_test(busy_shards_do_not_keep_the_others_from_starting),
+        cmocka_unit_test(a_damaged_position_that_is_found_late_resets_its_shard),
+        cmocka_unit_test(moves_with_expiries_replay_only_the_moved_shards),
         cmocka_unit_test(a_node_that_is_cut_off_has_not_caught_up),
         cmocka_unit_test(an_unsharded_keyspace_is_one_local_shard),
         cmocka_unit_test(watches_continue_after_a_deletion),
         cmocka_unit_test(a_local_scan_fails_if_a_shard_leaves),
+        cmocka_unit_test(a_local_scan_fails_until_the_node_knows_its_shards),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

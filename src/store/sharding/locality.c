@@ -4,6 +4,8 @@
 #include "store/sharding/scan.h"
 #include "store/writing/write.h"
 
+#include <stdio.h>
+
 static int enter(cake_store_t *store, const char *keyspace, bool has_valid_arguments)
 {
     const bool is_valid = has_valid_arguments && store != NULL && keyspace != NULL &&
@@ -123,6 +125,12 @@ static int choose_shards(const cake__sharded_t *sharded, const uint32_t *shards,
     return 0;
 }
 
+/* A new node learns which keyspaces are sharded before it joins. */
+static int check_joined(void *store)
+{
+    return ((const cake_store_t *)store)->is_joined ? 0 : CAKE_EUNAVAILABLE;
+}
+
 int cake_store_scan_local(cake_store_t *store, const char *keyspace, const uint32_t *shards, size_t count,
                           const cake_scan_t *range, cake_doc_fn fn, void *arg)
 {
@@ -134,8 +142,12 @@ int cake_store_scan_local(cake_store_t *store, const char *keyspace, const uint3
     int err = enter(store, keyspace, fn != NULL && has_bytes);
     if (err != 0)
         return err;
+    if (cake__sharded_find(store, cake__slice_str(keyspace)) == NULL)
+        err = cake__store_run(store, check_joined, store);
+    if (err == CAKE_EUNAVAILABLE)
+        (void)snprintf(why, sizeof why, "this node has not joined its cluster, and does not know its shards yet");
     cake__sharded_t *sharded = cake__sharded_find(store, cake__slice_str(keyspace));
-    err = choose_shards(sharded, shards, count, chosen);
+    err = err != 0 ? err : choose_shards(sharded, shards, count, chosen);
     if (err == 0 && sharded != NULL)
         err = cake__scan_local(sharded, chosen, &wanted, fn, arg, why);
     else if (err == 0 && cake__bits_have(chosen, 0))

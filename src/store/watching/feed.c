@@ -45,6 +45,7 @@ typedef struct {
     uint64_t unanswered_ns; /* No voter has replied since a fetch at this time, unless it is 0. */
     cake_hlc_t since;       /* The part was up to date at this time. */
     cake_hlc_t asked_at;    /* The last fetch was sent at this time. */
+    cake_hlc_t started_at;  /* The part was first queued at this time. */
     uint16_t voter;
     bool is_due;   /* The part has to fetch again after its current batch. */
     bool is_stale; /* The reply to the running fetch must be ignored. */
@@ -484,6 +485,8 @@ static void report_change(part_t *part)
     const bool is_reset = (flags & CAKE__FED_RESET) != 0;
     const bool is_by_shard = options->on_shard_event != NULL;
     const int err = reader->err != 0 ? CAKE_EPARSE : is_reset && !is_by_shard ? 0 : set_position(part, position);
+    if (change.timestamp >= part->started_at) /* A busy shard may never run out of changes, but its backlog is over. */
+        end_start(part);
     if (err != 0) {
         fail(part, err, NULL);
     } else if (is_by_shard) {
@@ -536,6 +539,7 @@ static void pump(void *arg)
     while (!feed->is_stopped && feed->starting < STARTING_MAX && feed->started < feed->count) {
         part_t *part = &feed->parts[feed->started++];
         part->is_starting = true;
+        part->started_at = cake__feed_now(feed->store);
         feed->starting++;
         make_due(part);
     }

@@ -59,7 +59,7 @@ struct shard_watch {
     uint64_t created;   /* The feed follows this keyspace. */
     unsigned fed_count; /* The reader may have state of this many shards that the parts do not know of. */
     cake__feed_t *feed;
-    cake__list_t owing, turns, lagging, starting; /* Parts that have caught up before get their turns first. */
+    cake__list_t owing, turns, lagging, starting; /* The last two lists have the parts that wait for a turn. */
     unsigned turn_count;
     bool only_local, only_new, is_stopped, has_new_credit;
     cake__buf_t position; /* This is scratch space. */
@@ -178,6 +178,20 @@ static void end_turn(part_t *part)
     pump_later(part->watch);
 }
 
+/* Parts that have caught up get their turns first, and under steady writes some of them are always waiting. One turn is
+ * therefore reserved for the other parts. Returns whether those parts are waiting for that turn. */
+static bool owes_reserved_turn(const shard_watch_t *watch)
+{
+    if (cake__list_is_empty(&watch->starting))
+        return false;
+    CAKE_LIST_FOR_EACH(link, &watch->turns)
+    {
+        if (!CAKE_CONTAINER_OF(link, part_t, turn_link)->is_caught_up)
+            return false;
+    }
+    return true;
+}
+
 static void start_over(part_t *part)
 {
     part->owed &= ~(bit_of(CAKE_WATCH_CAUGHT_UP) | bit_of(CAKE_WATCH_PROGRESS));
@@ -201,7 +215,7 @@ static void on_change(void *arg, const cake_change_t *given)
     }
     if (part->source == NULL) /* The callback has stopped the watch. */
         return;
-    if (part->has_turn && ++part->turn_changes == TURN_CHANGES)
+    if (part->has_turn && (++part->turn_changes == TURN_CHANGES || owes_reserved_turn(part->watch)))
         end_turn(part);
     const bool yields = !source->tells_commit && part->has_turn && !cake__list_is_empty(&part->watch->owing);
     source->credit = yields ? 0 : credit_of(part);
@@ -283,7 +297,8 @@ static int open_source(part_t *part, cake__store_shard_t *shard)
 static void start_turns(shard_watch_t *watch)
 {
     while (watch->turn_count < TURNS_MAX) {
-        cake__list_t *queue = cake__list_is_empty(&watch->lagging) ? &watch->starting : &watch->lagging;
+        const bool is_start = cake__list_is_empty(&watch->lagging) || owes_reserved_turn(watch);
+        cake__list_t *queue = is_start ? &watch->starting : &watch->lagging;
         if (cake__list_is_empty(queue))
             break;
         part_t *part = CAKE_CONTAINER_OF(cake__list_pop_front(queue), part_t, turn_link);
@@ -297,6 +312,8 @@ static void start_turns(shard_watch_t *watch)
     watch->has_new_credit = false;
     CAKE_LIST_FOR_EACH(link, &watch->turns)
     cake__from_watch_wake(CAKE_CONTAINER_OF(link, part_t, turn_link)->source);
+    if (!cake__list_is_empty(&watch->turns)) /* The first source may use all the credit, so the order rotates. */
+        cake__list_push_back(&watch->turns, cake__list_pop_front(&watch->turns));
 }
 
 /* ---- Following the plan ------------------------------------------------------------------------------------------ */
@@ -345,6 +362,35 @@ static unsigned count_shards(const shard_watch_t *watch, const cake__sharded_t *
     return cake__name_is_orphaned(watch->store, cake__slice_str(watch->keyspace)) ? 0 : 1;
 }
 
+/* Only a copy of the shard can resolve an inner position, but any node can parse it. */
+static int check_inner_position(shard_watch_t *watch, const part_t *part)
+{
+    const cake_slice_t name = cake__slice_str(watch->keyspace);
+    const cake__sharded_t *sharded = cake__sharded_find(watch->store, name);
+    cake__held_t *held = NULL;
+    int err = 0;
+    if (sharded == NULL && part->created == 0 && part->index == 0)
+        err = cake__keyspace_find(watch->store, name, true, &held);
+    else if (sharded != NULL && part->created == sharded->definition.created &&
+             part->index < sharded->definition.shard_count)
+        held = sharded->shards[part->index].held;
+    if (err != 0 || held == NULL)
+        return err;
+    cake__read_position_t position;
+    cake__position_init(&position, watch->store->alloc);
+    err = cake__position_take(held, cake__buf_slice(&part->given), &position);
+    if (err == 0)
+        cake__position_free(&position);
+    return err == CAKE_EBUSY ? 0 : err;
+}
+
+/* A new node has accepted the positions before it knew the keyspace, and no replica could ever use a damaged one. */
+static bool has_damaged_position(shard_watch_t *watch, const part_t *part)
+{
+    const int err = part->given.len == 0 ? 0 : check_inner_position(watch, part);
+    return err != 0 && err != CAKE_ENOMEM;
+}
+
 /* Discards the state that the reader has of shards which have left, or which belong to an earlier keyspace. */
 static void discard_obsolete(shard_watch_t *watch, const cake__sharded_t *sharded, unsigned count)
 {
@@ -356,7 +402,7 @@ static void discard_obsolete(shard_watch_t *watch, const cake__sharded_t *sharde
         const bool is_earlier = part->created != created;
         if (i >= count || (watch->only_local && (is_earlier || (sharded != NULL && has_left(&sharded->shards[i])))))
             discard(part, CAKE_WATCH_LOST);
-        else if (is_earlier)
+        else if (is_earlier || has_damaged_position(watch, part))
             discard(part, CAKE_WATCH_RESET);
         part->created = created;
     }
@@ -509,28 +555,6 @@ static void stop_watch(cake_watch_t *base)
             close_source(watch->parts[i]);
     }
     pump_later(watch);
-}
-
-/* Only a copy of the shard can resolve an inner position, but any node can parse it. */
-static int check_inner_position(shard_watch_t *watch, const part_t *part)
-{
-    const cake_slice_t name = cake__slice_str(watch->keyspace);
-    const cake__sharded_t *sharded = cake__sharded_find(watch->store, name);
-    cake__held_t *held = NULL;
-    int err = 0;
-    if (sharded == NULL && part->created == 0 && part->index == 0)
-        err = cake__keyspace_find(watch->store, name, true, &held);
-    else if (sharded != NULL && part->created == sharded->definition.created &&
-             part->index < sharded->definition.shard_count)
-        held = sharded->shards[part->index].held;
-    if (err != 0 || held == NULL)
-        return err;
-    cake__read_position_t position;
-    cake__position_init(&position, watch->store->alloc);
-    err = cake__position_take(held, cake__buf_slice(&part->given), &position);
-    if (err == 0)
-        cake__position_free(&position);
-    return err == CAKE_EBUSY ? 0 : err;
 }
 
 static int take_position(shard_watch_t *watch, cake_slice_t bytes)

@@ -20,7 +20,8 @@ typedef struct cake__watching {
     cake__list_t feeds, relays, waiters;
     cake__list_t by_shard; /* These watches report single shards (shard_watch.h). */
     cake__map_t relays_by_key;
-    uint64_t serial; /* All watches have their feeds for the sharded keyspaces up to this serial number. */
+    uint64_t serial;       /* All watches have their feeds for the sharded keyspaces up to this serial number. */
+    uint64_t reset_log_ns; /* The next reset of a watch may be logged at this time. */
     cake__shard_listener_t listener;
     cake_deferred_t sweep;
     cake_timer_t timer;

@@ -42,6 +42,7 @@
 #define UNREAD_MS       5000u /* after that a position is given up that this node can't understand */
 #define REST_MS         1000u /* without credit for so long, a watch keeps no documents at hand */
 #define EXPIRED_BYTES   (4u << 20)
+#define RESET_LOG_MS    10000u /* A store logs at most one reset in this time. */
 
 void cake__from_watch_wake(cake__from_watch_t *watch)
 {
@@ -144,8 +145,24 @@ static void drop_fetched(cake__from_watch_t *watch)
     watch->rows = NULL;
 }
 
+static void log_reset(const cake__from_watch_t *watch)
+{
+    const cake__held_t *keyspace = watch->keyspace;
+    cake_store_t *store = keyspace->store;
+    if (watch->owner.never_replays || cake__now_ns(store->env) < store->watching->reset_log_ns)
+        return;
+    store->watching->reset_log_ns = cake__deadline_ns(store->env, RESET_LOG_MS);
+    char text[CAKE__SHARD_TEXT_MAX];
+    const char *event = "a watch starts over, because it may have missed deletes or expiries";
+    if (keyspace->shard != NULL)
+        cake__log(store->log, CAKE_LOG_INFO, "%s", cake__shard_say(keyspace->shard, text, "%s", event));
+    else
+        cake__log(store->log, CAKE_LOG_INFO, "keyspace %s: %s", keyspace->name, event);
+}
+
 static void reset(cake__from_watch_t *watch)
 {
+    log_reset(watch);
     const cake_change_t change = {.keyspace = watch->keyspace->name, .is_reset = true};
     if (!watch->owner.never_replays || cake__round_knows_nothing(&watch->round)) {
         cake__context_free(&watch->round.seen);
@@ -154,7 +171,7 @@ static void reset(cake__from_watch_t *watch)
         watch->round.told.hlc = watch->owner.never_replays ? watch->owner.since : 0;
     }
     cake__buf_free(&watch->given);
-    cake__buf_clear(&watch->expired);
+    cake__buf_free(&watch->expired);
     watch->expired_at = 0;
     watch->is_lost = false;
     watch->state = CAKE__WATCH_BEHIND;
@@ -303,10 +320,16 @@ static void tell_expired(cake__from_watch_t *watch)
         watch->credit--;
         tell(watch, &change);
     }
-    if (watch->expired_at == watch->expired.len) {
-        cake__buf_clear(&watch->expired);
-        watch->expired_at = 0;
-    }
+    /* A reader that always lags a little never empties the queue, so the reported keys are also removed earlier. */
+    const size_t left = watch->expired.len - watch->expired_at;
+    if (left > watch->expired_at)
+        return;
+    if (left > 0)
+        memmove(watch->expired.data, watch->expired.data + watch->expired_at, left);
+    else
+        cake__buf_free(&watch->expired);
+    watch->expired.len = left;
+    watch->expired_at = 0;
 }
 
 /* ---- behind and live ----------------------------------------------------------------------------------------------*/
@@ -631,7 +654,7 @@ static void keep_expired(cake__from_watch_t *watch, const cake_change_t *change)
     cake__put_u8(&watch->expired, change->is_expired);
     cake__put_u64(&watch->expired, change->timestamp);
     cake__put_string(&watch->expired, change->key);
-    watch->is_lost = watch->expired.err != 0 || watch->expired.len > EXPIRED_BYTES;
+    watch->is_lost = watch->expired.err != 0 || watch->expired.len - watch->expired_at > EXPIRED_BYTES;
 }
 
 void cake__watches_expire(cake__held_t *keyspace, const cake_change_t *change)
