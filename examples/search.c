@@ -4,6 +4,7 @@
  *     cc search.c $(pkg-config --cflags --libs datacake-instance datacake sqlite3) -pthread -o search */
 #include <datacake/datacake.h>
 #include <datacake/instance.h>
+#include <datacake/shards.h>
 #include <inttypes.h>
 #include <pthread.h>
 #include <signal.h>
@@ -374,13 +375,18 @@ static void on_written(const cake_result_t *result, void *call)
         cake_rpc_reply(call, "ok\n", 3);
 }
 
-/* Handles /search/put. Each line has a key, a space and a text. A key without a text deletes its document. */
+/* Handles /search/put. Each line has a key, a space and a text. A key without a text deletes its document. The optional
+ * header `ttl-ms` sets a TTL. */
 static void handle_put(cake_rpc_call_t *call, void *arg)
 {
     const search_t *search = arg;
     const cake_slice_t body = cake_rpc_body(call);
     const char *bytes = body.data;
     size_t count = 0, lines = 1;
+    if (cake_store_shard_count(search->instance->store, KEYSPACE) == 0) { /* A write would make it unsharded. */
+        cake_rpc_fail(call, CAKE_EUNAVAILABLE, "this node does not know the keyspace; call /search/create first");
+        return;
+    }
     for (size_t i = 0; i < body.len; i++)
         lines += bytes[i] == '\n';
     if (lines > 65536) {
@@ -414,13 +420,20 @@ static void on_operated(int err, const cake_cluster_outcome_t *outcome, void *ca
     on_written(&(cake_result_t){.err = err, .message = outcome->message}, call);
 }
 
-static void operate(cake_rpc_call_t *call, const search_t *search, cake_cluster_action_t action)
+/* Returns 0 unless the text is a node ID. */
+static uint16_t node_id_in(const char *text)
+{
+    const uint64_t number = number_in(text);
+    return number <= UINT16_MAX && number > 0 && text[strspn(text, "0123456789")] == '\0' ? (uint16_t)number : 0;
+}
+
+static void operate(cake_rpc_call_t *call, const search_t *search, cake_cluster_action_t action, uint16_t node_id)
 {
     cake_cluster_operation_t operation = CAKE_CLUSTER_OPERATION_INIT;
     operation.action = action;
     operation.keyspace = KEYSPACE;
     operation.shards = SHARDS;
-    operation.node_id = (uint16_t)number_in(cake_rpc_header(call, "node"));
+    operation.node_id = node_id;
     operation.drain = true;
     const int err = cake_cluster_operate_async(search->instance->node, &operation, on_operated, call);
     if (err != 0)
@@ -430,13 +443,20 @@ static void operate(cake_rpc_call_t *call, const search_t *search, cake_cluster_
 /* Handles /search/create, which creates the keyspace with three replicas of each shard. */
 static void handle_create(cake_rpc_call_t *call, void *search)
 {
-    operate(call, search, CAKE_CLUSTER_CREATE_KEYSPACE);
+    operate(call, search, CAKE_CLUSTER_CREATE_KEYSPACE, 0);
 }
 
-/* Handles /search/drain, which removes the node in the header `node` from the cluster. */
+/* Handles /search/drain, which moves all shards off the node whose ID is the body, and removes that node. */
 static void handle_drain(cake_rpc_call_t *call, void *search)
 {
-    operate(call, search, CAKE_CLUSTER_FORGET);
+    const cake_slice_t body = cake_rpc_body(call);
+    char text[8] = "", *at = text;
+    if (body.len < sizeof text)
+        copy_to(&at, body);
+    if (node_id_in(text) == 0)
+        cake_rpc_fail(call, CAKE_EINVAL, "the body must be a node ID from 1 to 65535");
+    else
+        operate(call, search, CAKE_CLUSTER_FORGET, node_id_in(text));
 }
 
 /* Handles /search/status. */
@@ -459,7 +479,7 @@ static const cake_rpc_method_t methods[] = {
 
 int main(int argc, char **argv)
 {
-    require(argc >= 4, "usage: search NODE_ID DIRECTORY ADDRESS [SEED...]");
+    require(argc >= 4 && node_id_in(argv[1]) != 0, "usage: search NODE_ID DIRECTORY ADDRESS [SEED...]");
     sigset_t signals; /* The signals are blocked before the node starts its threads. */
     sigemptyset(&signals);
     sigaddset(&signals, SIGINT);
@@ -469,7 +489,7 @@ int main(int argc, char **argv)
     search_t search = {.queue_lock = PTHREAD_MUTEX_INITIALIZER, .index_lock = PTHREAD_MUTEX_INITIALIZER};
     search.queue_end = &search.queue;
     cake_node_config_t config = CAKE_NODE_CONFIG_INIT;
-    config.node_id = (uint16_t)number_in(argv[1]);
+    config.node_id = node_id_in(argv[1]);
     config.listen_addr = argv[3];
     config.seeds = (const char *const *)argv + 4;
     config.seed_count = (size_t)argc - 4;
@@ -482,7 +502,8 @@ int main(int argc, char **argv)
     char path[4096];
     snprintf(path, sizeof path, "%s.index", argv[2]);
     cake_watch_t *watch = open_index(&search, path);
-    const cake_rpc_service_t service = {.name = "search", .methods = methods, .count = 6, .arg = &search};
+    const cake_rpc_service_t service = {
+        .name = "search", .methods = methods, .count = sizeof methods / sizeof *methods, .arg = &search};
     require(cake_node_add_service(search.instance->node, &service) == 0, "cannot add the service");
     for (uint64_t count = 0; sigtimedwait(&signals, NULL, &(struct timespec){0, count > 0 ? 1000000 : 20000000}) < 0;) {
         if ((count = index_queue(&search)) > 0)

@@ -43,6 +43,10 @@ class Node(Server):
         has_succeeded, reply = self.request(method, body, header)
         return reply if has_succeeded else None
 
+    def assert_rejects(self, method, body, reason):
+        has_succeeded, reply = self.request(method, body)
+        assert not has_succeeded and reason in reply, (method, body, reply)
+
     def status(self):
         return json.loads(self.call("status") or '{"shards": 0, "documents": 0}')
 
@@ -103,12 +107,14 @@ class Test:
         for _ in range(6):
             self.add_node()
             self.wait("a start", lambda: self.nodes[-1].status()["shards"])
+        self.nodes[0].assert_rejects("put", "early text", "call /search/create first")
         self.wait("the keyspace", lambda: self.nodes[0].call("create"))
         self.put(range(0, DOCUMENTS, 2), "every", 0)
         self.put(range(1, DOCUMENTS, 2), "every", DAY_MS)
         counts = [status["documents"] for status in self.settle()]
         print("documents in the six indexes:", counts, flush=True)
         assert all(abs(count - DOCUMENTS / 2) <= 0.1 * DOCUMENTS / 2 for count in counts)
+        self.wait("a syntax error", lambda: "fts5: syntax error" in self.nodes[0].request("query", "AND AND")[1])
 
     def join(self):
         """Documents keep expiring until the new node has its shards. They count as work of the join."""
@@ -118,7 +124,7 @@ class Test:
         before, joining, briefs = count_indexed(), self.add_node(), []
 
         def has_joined():
-            if len(briefs) < DOCUMENTS // 100:
+            if len(briefs) < DOCUMENTS // 100:  # This limit keeps the result independent of the duration.
                 lines = [f"brief-{len(briefs) + i} brief" for i in range(1 + DOCUMENTS // 20000)]
                 briefs.extend(lines)
                 self.send(lines, 2000)
@@ -142,13 +148,15 @@ class Test:
         for query in "changed", "every":  # The indexes follow the writes shortly after their acknowledgment.
             expected = self.expected(query)
             for node in self.nodes:
-                self.wait(query, lambda node=node, query=query, expected=expected: node.call("query", query) == expected)
+                self.wait(query, lambda node=node, query=query, reply=expected: node.call("query", query) == reply)
         killed.start()
         self.nodes.append(killed)
         print("the node that was killed:", self.settle()[-1], flush=True)
 
     def drain(self):
-        self.wait("the drain", lambda: self.nodes[0].call("drain", header=f"node: {self.nodes[4].id}"))
+        for bad in "", "0", "2x", str(65536 + 2):
+            self.nodes[0].assert_rejects("drain", bad, "must be a node ID")
+        self.wait("the drain", lambda: self.nodes[0].call("drain", str(self.nodes[4].id)))
         self.nodes[4].stop()
         del self.nodes[4]
         print("documents after the drain:", [status["documents"] for status in self.settle()], flush=True)
