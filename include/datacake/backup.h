@@ -201,8 +201,9 @@ typedef struct cake_copy_options {
 /* Copies a keyspace into a new or empty sharded keyspace, with its counters, collections, TTLs and timestamps. The
  * target rejects all requests until the copy has finished. After an error, repeat the call.
  *
- * Clients may keep writing to the source. The copy has every write that was acknowledged before the call, and applies
- * later changes until it ends. If the source is idle then, the call also verifies that both keyspaces are equal.
+ * Clients may keep writing to the source, and the copy applies their changes until it ends. If the source is idle then,
+ * which idle_ms ensures, the call verifies that both keyspaces are equal. Otherwise, the copy still has every write
+ * that was acknowledged before the call, except that a counter which changes at the end can have a wrong value.
  *
  * If both names are equal, the call moves the documents that this node stored before it knew that the keyspace is
  * sharded. The keyspace keeps serving.

@@ -5,6 +5,7 @@
 
 #include "cluster/sharded_test.h"
 #include "store/documents/keyspace.h"
+#include "store/sharding/erase.h"
 
 #define KEYS   40
 #define SHARDS 4u
@@ -40,6 +41,20 @@ static uint64_t count_rows(voting_t *voting)
     for (int id = 1; id <= voting->cluster.count; id++)
         rows += store_at(voting, id) != NULL ? rows_at(voting, id) : 0;
     return rows;
+}
+
+static void note_finding(const cake_finding_t *finding, void *arg)
+{
+    const char **sought = arg;
+    if (*sought != NULL && strcmp(finding->code, *sought) == 0)
+        *sought = NULL;
+}
+
+static bool has_finding(voting_t *voting, const char *code)
+{
+    cake_health_t health = CAKE_HEALTH_INIT;
+    assert_int_equal(cake_cluster_health(voting->cluster.members[1].node, &health, note_finding, (void *)&code), 0);
+    return code == NULL;
 }
 
 static bool expect(voting_t *voting, cake_cluster_operation_t operation, int err, const char *words)
@@ -164,6 +179,29 @@ static void each_data_center_gets_its_count(void **state)
     voting_close(&voting);
 }
 
+static void a_shard_keeps_its_replicas_until_the_new_data_center_is_up(void **state)
+{
+    static const char *const centers[] = {"east", "east", "east", "west", "west"};
+    static const cake_data_center_replicas_t east[] = {{"east", 3}}, west[] = {{"west", 2}};
+    voting_t voting = {0};
+    cake_shards_t *shards;
+    sharded_open(&voting, 5, SHARDS, 3, centers);
+    fill(&voting, 0, KEYS);
+    expect(&voting, alter_quotas(east, 1), 0, "");
+    assert_int_equal(rows_in(&voting, "east"), 3 * KEYS);
+    crash(&voting, 5);
+    expect(&voting, alter_quotas(west, 1), 0, "are moving to");
+    assert_int_equal(count_rows(&voting), 3 * KEYS);
+    assert_true(has_finding(&voting, "keyspace_change_blocked"));
+    assert_int_equal(cake_cluster_shards(voting.cluster.members[1].node, &shards), 0);
+    assert_true(shards->has_pending_moves);
+    cake_shards_free(shards);
+    restart(&voting, 5);
+    assert_int_equal(count_rows(&voting), 2 * KEYS);
+    assert_int_equal(rows_in(&voting, "west"), 2 * KEYS);
+    voting_close(&voting);
+}
+
 /* ---- Deletions --------------------------------------------------------------------------------------------------- */
 
 static void a_deletion_frees_the_name_and_spares_the_other_keyspaces(void **state)
@@ -202,6 +240,7 @@ static void a_deletion_reserves_the_name_while_a_node_is_down(void **state)
     assert_non_null(strstr(outcome.message, "still being deleted"));
     assert_int_equal(count_rows(&voting), 0);
     assert_non_null(sharded_at(&voting, 1));
+    assert_true(has_finding(&voting, "keyspace_reserved"));
 
     restart(&voting, 3);
     assert_int_equal(count_rows(&voting), 0);
@@ -237,6 +276,48 @@ static void a_removed_node_brings_back_no_deleted_keyspace(void **state)
 {
     return_after_a_deletion(false);
     return_after_a_deletion(true);
+}
+
+/* Node 4 restarts when it has stored the plan without the keyspace, but has erased only some of its shards. */
+static void a_restart_does_not_interrupt_the_erasure_of_a_missed_deletion(void **state)
+{
+    voting_t voting = {.cluster.options = {.size = sizeof(cake_store_options_t), .forget_after_ms = 20000}};
+    sharded_open(&voting, 4, 16, 3, NULL);
+    fill(&voting, 0, 4 * KEYS);
+    pass_ms(&voting, 2000);
+    crash(&voting, 4);
+    expect(&voting, deletion, 0, "is deleted");
+    pass_ms(&voting, 60000);
+    cluster_start(&voting.cluster, 4);
+    open_registers(&voting, 4);
+    for (int ms = 0; sharded_at(&voting, 4) != NULL || store_at(&voting, 4)->sharding->eraser->running == NULL; ms++) {
+        assert_true(ms < 20000);
+        pass_ms(&voting, 1);
+    }
+    assert_true(rows_at(&voting, 4) > 0);
+    crash(&voting, 4);
+    restart(&voting, 4);
+    pass_ms(&voting, 20000);
+    assert_int_equal(rows_at(&voting, 4), 0);
+    assert_int_equal(put_text(&voting.cluster, 4, "new", "v", CAKE_ALL), 0);
+    crash(&voting, 4);
+    restart(&voting, 4);
+    assert_int_equal(rows_at(&voting, 4), 1);
+    assert_text(&voting.cluster, 4, "new", "v");
+    voting_close(&voting);
+}
+
+static void a_redis_database_on_any_node_prevents_a_deletion(void **state)
+{
+    voting_t voting = {0};
+    sharded_open(&voting, 4, 1, 1, NULL);
+    for (int id = 1; id <= 4; id++) {
+        sharded_at(&voting, id)->is_served = true;
+        expect(&voting, deletion, CAKE_ECONFLICT, "a Redis database uses keyspace ks");
+        sharded_at(&voting, id)->is_served = false;
+    }
+    expect(&voting, deletion, 0, "is deleted");
+    voting_close(&voting);
 }
 
 /* ---- Bytes ------------------------------------------------------------------------------------------------------- */
@@ -277,9 +358,12 @@ int main(void)
         cmocka_unit_test(a_change_with_bad_input_changes_nothing),
         cmocka_unit_test(a_paused_change_moves_nothing_and_blocks_the_next_change),
         cmocka_unit_test(each_data_center_gets_its_count),
+        cmocka_unit_test(a_shard_keeps_its_replicas_until_the_new_data_center_is_up),
         cmocka_unit_test(a_deletion_frees_the_name_and_spares_the_other_keyspaces),
         cmocka_unit_test(a_deletion_reserves_the_name_while_a_node_is_down),
         cmocka_unit_test(a_removed_node_brings_back_no_deleted_keyspace),
+        cmocka_unit_test(a_restart_does_not_interrupt_the_erasure_of_a_missed_deletion),
+        cmocka_unit_test(a_redis_database_on_any_node_prevents_a_deletion),
         cmocka_unit_test(a_throttled_move_shows_its_progress),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));

@@ -10,6 +10,9 @@
 static void on_change(void *arg, const cake_change_t *change)
 {
     cake__mirror_t *mirror = arg;
+    if (change->is_reset && !mirror->is_reset)
+        cake__log(mirror->transfer->store->log, CAKE_LOG_WARN,
+                  "a copy has lost track of the changes of keyspace %s, because its watch was reset", change->keyspace);
     mirror->is_reset |= change->is_reset;
     if (mirror->is_reset)
         return;

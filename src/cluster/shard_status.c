@@ -301,10 +301,13 @@ static int describe(const cake__cluster_parts_t *parts, const cake__store_survey
     cake__sort((void *)status->host_list, status->public.host_count, sizeof(void *), compare_hosts);
     for (size_t i = 0; i < survey->count; i++) /* A node that lags behind the plan may still have work to do. */
         status->public.has_pending_moves |= survey->nodes[i].stored_version != store->sharding->version;
-    if (status->public.has_pending_moves || parts->registers == NULL)
-        return 0;
-    return cake__shard_planner_predict(parts->registers, survey, &status->public.has_pending_moves, note_crowded_host,
-                                       status);
+    int err = 0;
+    if (!status->public.has_pending_moves && parts->registers != NULL)
+        err = cake__shard_planner_predict(parts->registers, survey, &status->public.has_pending_moves,
+                                          note_crowded_host, status);
+    for (const cake__sharded_t *sharded = store->sharded; sharded != NULL; sharded = sharded->next)
+        status->public.has_pending_moves |= sharded->definition.is_resizing;
+    return err;
 }
 
 /* ---- The calls --------------------------------------------------------------------------------------------------- */

@@ -267,13 +267,27 @@ static bool take_creation_step(cake__shard_planner_t *planner, const cake__place
     return is_placed;
 }
 
+/* Returns a node whose Redis port uses the keyspace, or 0. */
+static uint16_t find_serving_node(const cake__store_survey_t *survey, const cake__planned_keyspace_t *keyspace)
+{
+    for (size_t i = 0; i < survey->count; i++) {
+        const cake__copy_report_t *copy = cake__survey_copy(&survey->nodes[i], keyspace->first);
+        if (copy != NULL && copy->is_served)
+            return survey->nodes[i].node_id;
+    }
+    return 0;
+}
+
 /* Returns whether the plan has changed. The lineage stays, because the nodes erase their copies in any case. */
-static bool change_keyspace(const cake__shard_planner_t *planner, cake__store_plan_t *plan)
+static bool change_keyspace(cake__shard_planner_t *planner, cake__store_plan_t *plan,
+                            const cake__store_survey_t *survey)
 {
     cake__planned_keyspace_t *keyspace = cake__store_plan_find(plan, planner->changed.name);
     if (keyspace == NULL || keyspace->created != planner->changed.created ||
         !cake__keyspace_has_counts(keyspace, &planner->changed) ||
         cake__layout_is_deleted(&plan->layouts[keyspace->first]))
+        return false;
+    if (planner->change.replicas == 0 && (planner->serving = find_serving_node(survey, keyspace)) != 0)
         return false;
     keyspace->is_resizing = planner->change.replicas != 0;
     if (keyspace->is_resizing) {
@@ -366,7 +380,7 @@ static bool change_plan(cake_registers_t *registers, cake__placement_t *placemen
         return true;
     }
     const bool may_change = cake__replicas_understand(registers->options.store, CAKE__FEATURE_KEYSPACE_CHANGES);
-    if (may_change && has_change(registers) && change_keyspace(planner, plan))
+    if (may_change && has_change(registers) && change_keyspace(planner, plan, survey))
         return true;
     if (may_change && planner->has_all && remove_deleted_keyspace(placement, survey))
         return true;

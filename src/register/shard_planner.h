@@ -37,6 +37,7 @@ typedef struct cake__shard_planner {
      * it if those have no replicas. The change requires that the keyspace still has this definition. */
     cake__planned_keyspace_t changed, change;
     uint64_t change_end_ns;
+    uint16_t serving;             /* A Redis database of this node prevents the deletion, unless the ID is 0. */
     cake__shard_marks_t accepted; /* An operator has accepted the loss of these shards, until acceptance_end_ns. */
     uint64_t acceptance_end_ns;
     cake__buf_t next;         /* The running round proposes this plan. */

@@ -33,6 +33,11 @@ static void on_freeing(cake__held_t *keyspace)
     cake__wants_free(keyspace);
 }
 
+static int fetch_writes(cake__held_t *keyspace, uint16_t node_id, const cake__context_t *context)
+{
+    return cake__want(keyspace, node_id, context, 0, CAKE__WANT_URGENT);
+}
+
 const cake__document_hooks_t cake__document_hooks = {
     .offer_batch = cake__caller_takes,
     .on_writing = cake__writes_send_ahead,
@@ -40,6 +45,8 @@ const cake__document_hooks_t cake__document_hooks = {
     .on_committing = cake__watches_commit,
     .on_expired = on_expired,
     .delete_collection = cake__wipe_as_of_async,
+    .fetch_writes = fetch_writes,
+    .on_relisted = cake__watches_wake,
     .on_discarded = cake__wants_free,
     .on_freeing = on_freeing,
     .has_watches = cake__has_watches,

@@ -432,7 +432,8 @@ const command_t keyspace_command = {
         "all its data on all nodes, and cannot be undone.\n\n"
         "copy creates TO if necessary, and fills it with the documents, counters, collections and TTLs of\n"
         "FROM, which may keep changing. TO rejects all requests until the copy has finished. If FROM and\n"
-        "TO are equal, each node moves the documents that it stored before it knew that TO is sharded.",
+        "TO are equal, each node moves the documents that it stored before it knew that TO is sharded. A copy\n"
+        "has no time limit, and rejects --timeout.",
     .flags = keyspace_flags,
     .run = run_keyspace,
 };

@@ -111,7 +111,7 @@ static void print_keyspace(const json_t *keyspace)
            phrase_count(number_of(keyspace, "documents"), "document").text,
            phrase_count((long long)json_array_size(shards), "shard").text,
            phrase_count(number_of(keyspace, "replicas"), "replica").text);
-    if (number_of(keyspace, "bytes") > 0)
+    if (number_of(keyspace, "bytes") >= 1 << 20)
         printf("Its keys and values have about %s.\n", phrase_bytes(number_of(keyspace, "bytes")).text);
     print_counts(keyspace);
     print_uncounted(shards);
@@ -140,8 +140,11 @@ static void print_store(const json_t *store)
     printf("%5s %7s %11s %11s  %s\n", "node", "shards", "documents", "capacity", "state");
     json_array_foreach(json_object_get(store, "nodes"), i, item) print_store_node(item);
     printf("\n%s\n", is_so(store, "moves_pending") ? "Moves are pending." : "No move is pending.");
-    if (!is_so(store, "moves_pending"))
-        json_array_foreach(json_object_get(store, "nodes"), i, item) advise_on_node(item);
+    json_array_foreach(json_object_get(store, "nodes"), i, item)
+    {
+        if (!is_so(store, "moves_pending") || is_so(item, "lacks_room"))
+            advise_on_node(item);
+    }
 }
 
 /* ---- Sharded databases ------------------------------------------------------------------------------------------- */

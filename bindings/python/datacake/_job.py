@@ -22,7 +22,7 @@ class Job:
 
     async def run(self, work: Callable[[], T]) -> T:
         executor = concurrent.futures.ThreadPoolExecutor(1, "datacake-job")
-        future = executor.submit(self._work, work)
+        future = executor.submit(lambda: self._work(work))
         future.add_done_callback(self.reporter.finish)
         executor.shutdown(wait=False)
         try:

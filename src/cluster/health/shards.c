@@ -36,15 +36,15 @@ typedef struct {
     cake__node_set_t irreplaceable; /* These missing replicas have no live node in their data centers. */
 } affected_t;
 
-static bool has_live_node(const cake_store_t *store, uint32_t zone)
+static unsigned count_live_nodes(const cake_store_t *store, uint32_t zone)
 {
+    unsigned count = store->sharding->zone == zone;
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
         const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        if (cake__peer_is_there(peer) && peer->has_store && cake__zone_of(peer->data_center) == zone)
-            return true;
+        count += cake__peer_is_there(peer) && peer->has_store && cake__zone_of(peer->data_center) == zone;
     }
-    return store->sharding->zone == zone;
+    return count;
 }
 
 /* The planner replaces a voter that is down only within its data center. */
@@ -52,7 +52,7 @@ static cake__members_t irreplaceable_members(const cake__store_shard_t *shard, c
 {
     cake__members_t members = cake__layout_voters(&shard->layout) & ~up;
     for (unsigned i = 0; i < shard->layout.count; i++) {
-        if (cake__members_have(members, i) && has_live_node(shard->store, shard->layout.members[i].zone))
+        if (cake__members_have(members, i) && count_live_nodes(shard->store, shard->layout.members[i].zone) > 0)
             members &= ~(1u << i);
     }
     return members;
@@ -83,7 +83,7 @@ static void report_states(cake__assessment_t *assessment, const cake__planned_ke
     if (degraded->missing.count == 0 && keyspace->is_resizing)
         cake__assessment_report(assessment, problem,
                                 "There are still fewer than %u replicas of %s, because the replica count was raised.\n"
-                                "To follow the copying, run: datacake shards",
+                                "To follow the copying, or to find a disk that is too full, run: datacake shards",
                                 replicas, cake__phrase_shards(&degraded->tally).text);
     else if (degraded->missing.count == 0)
         cake__assessment_report(
@@ -144,6 +144,22 @@ static void check_losses(cake__assessment_t *assessment, const cake__sharded_t *
             assessment->node->id, cake__phrase_shards(&set_aside).text, name, name);
 }
 
+/* The shards keep their replicas in other data centers meanwhile, so none of them has to be under-replicated. */
+static void check_resize(cake__assessment_t *assessment, const cake__planned_keyspace_t *keyspace)
+{
+    for (unsigned i = 0; keyspace->is_resizing && i < keyspace->quota_count; i++) {
+        const cake__quota_t *quota = &keyspace->quotas[i];
+        const unsigned nodes = count_live_nodes(assessment->parts.store, quota->zone);
+        if (nodes < quota->replicas)
+            cake__assessment_report(
+                assessment, (cake__problem_t){"keyspace_change_blocked", CAKE_SEVERITY_WARNING, .nodes = &no_nodes},
+                "Keyspace %s cannot get its new replica counts, because only %u of the %u required nodes in data "
+                "center "
+                "%s are up.\nStart or add nodes there, or choose other counts with datacake keyspace alter.",
+                keyspace->name, nodes, quota->replicas, quota->data_center);
+    }
+}
+
 static void check_keyspace(cake__assessment_t *assessment, const cake__sharded_t *keyspace)
 {
     cake_health_t *result = assessment->result;
@@ -165,6 +181,7 @@ static void check_keyspace(cake__assessment_t *assessment, const cake__sharded_t
     result->unavailable_shards += by_state[CAKE_SHARD_UNAVAILABLE].tally.count +
                                   by_state[CAKE_SHARD_LOADING].tally.count + by_state[CAKE_SHARD_LOST].tally.count;
     result->under_replicated_shards += by_state[CAKE_SHARD_UNDER_REPLICATED].tally.count;
+    check_resize(assessment, &keyspace->definition);
     check_losses(assessment, keyspace, &by_state[CAKE_SHARD_LOST]);
     if (by_state[CAKE_SHARD_LOADING].tally.count > 0)
         cake__assessment_report(
@@ -181,6 +198,24 @@ static void check_keyspace(cake__assessment_t *assessment, const cake__sharded_t
             "Documents were written to keyspace %s by a node that did not know that it is sharded, so "
             "clients cannot read them.\nTo move them into the shards, run on that node: datacake keyspace copy %s %s",
             name, name, name);
+}
+
+static void check_deletion(cake__assessment_t *assessment, const cake__sharded_t *keyspace)
+{
+    cake__node_set_t down = {0};
+    CAKE_LIST_FOR_EACH(link, &assessment->parts.store->peers->all)
+    {
+        const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
+        if (peer->is_replica && !cake__peer_is_there(peer))
+            cake__node_set_add(&down, peer->node_id);
+    }
+    if (down.count > 0)
+        cake__assessment_report(assessment,
+                                (cake__problem_t){"keyspace_reserved", CAKE_SEVERITY_WARNING, .nodes = &down},
+                                "The name of the deleted keyspace %s cannot be used until %s can erase the data.\n"
+                                "%s. If a node is permanently lost, remove it with datacake forget.",
+                                keyspace->definition.name, cake__phrase_nodes(&down).text,
+                                cake__phrase_revival(assessment->node, &down).text);
 }
 
 static void check_obstacles(cake__assessment_t *assessment)
@@ -292,6 +327,8 @@ void cake__health_check_shards(cake__assessment_t *assessment)
     for (const cake__sharded_t *keyspace = store->sharded; keyspace != NULL; keyspace = keyspace->next) {
         if (!cake__sharded_is_deleted(keyspace))
             check_keyspace(assessment, keyspace);
+        else
+            check_deletion(assessment, keyspace);
     }
     if (store->sharded != NULL)
         check_obstacles(assessment);

@@ -15,9 +15,10 @@ static int check_moves(cake__operation_t *operation, const cake__sharded_t *keys
     for (unsigned i = 0; i < keyspace->definition.shard_count; i++)
         is_moving |= keyspace->shards[i].layout.phase != CAKE__SHARD_STABLE;
     if (keyspace->shards[0].layout.load != 0)
-        return cake__operation_say(operation, CAKE_ECONFLICT,
-                                   "a restore or a copy is filling keyspace %s; let that command finish first",
-                                   operation->keyspace);
+        return cake__operation_say(
+            operation, CAKE_ECONFLICT,
+            "a restore or a copy has not filled keyspace %s yet; finish or repeat that command first",
+            operation->keyspace);
     if (!is_moving || operation->request.confirm)
         return 0;
     (void)cake__operation_say(operation, 0,
@@ -30,7 +31,12 @@ static int check_moves(cake__operation_t *operation, const cake__sharded_t *keys
 
 static int report_counts(cake__operation_t *operation, const cake__planned_keyspace_t *keyspace)
 {
-    if (keyspace->is_resizing)
+    if (keyspace->is_resizing && cake__record(operation->parts.registers)->is_paused)
+        (void)cake__operation_say(operation, 0,
+                                  "the shards of keyspace %s will move to %s, but moves are paused; to continue, run: "
+                                  "datacake shards --resume",
+                                  keyspace->name, cake__phrase_counts(keyspace).text);
+    else if (keyspace->is_resizing)
         (void)cake__operation_say(
             operation, 0, "the shards of keyspace %s are moving to %s; to follow the moves, run: datacake shards",
             keyspace->name, cake__phrase_counts(keyspace).text);
@@ -50,7 +56,9 @@ static int step(cake__operation_t *operation)
     if (operation->counts.replicas == 0)
         return cake__operation_say(operation, CAKE_EINVAL, "the change requires a number of replicas");
     const cake__sharded_t *keyspace = cake__sharded_find(operation->parts.store, cake__slice_str(operation->keyspace));
-    if (keyspace == NULL || cake__sharded_is_deleted(keyspace))
+    if (keyspace != NULL && cake__sharded_is_deleted(keyspace))
+        return cake__operation_say(operation, CAKE_ENOTFOUND, "keyspace %s was deleted", operation->keyspace);
+    if (keyspace == NULL)
         return cake__operation_say(operation, CAKE_ENOTFOUND,
                                    "there is no sharded keyspace %s; every node stores all of an ordinary keyspace",
                                    operation->keyspace);

@@ -1,5 +1,5 @@
-/* copy_keyspace.c implements cake_keyspace_copy. The target serves nothing until the copy has finished, so a failed copy
- * leaves no partial keyspace, and the next attempt starts from an empty target.
+/* copy_keyspace.c implements cake_keyspace_copy. The target serves nothing until the copy has finished, so a failed
+ * copy leaves no partial keyspace, and the next attempt starts from an empty target.
  *
  *     copy the pages ──▶ follow the changes ──▶ compare, if the source is idle ──▶ open the target
  *
@@ -29,6 +29,23 @@ typedef struct {
     cake__mirror_t mirror;
 } copy_t;
 
+static int refuse_difference(copy_t *copy)
+{
+    copy->transfer.outcome.needs_confirm = true;
+    return cake__outcome_say(&copy->transfer.outcome, CAKE_ECONFLICT,
+                             "the copy has missed changes of keyspace %s, so keyspace %s stays unavailable; copy "
+                             "again, or pass --confirm to accept that the copy may differ",
+                             copy->options.from, copy->options.to);
+}
+
+/* After a gap, a comparison can still verify the copy, but nothing can show that the source is idle. */
+static int apply_changes(copy_t *copy)
+{
+    const int err = cake__mirror_apply(&copy->mirror, copy->target, copy->load);
+    const bool is_futile = copy->mirror.has_gap && copy->options.idle_ms != 0 && !copy->options.confirm;
+    return err == 0 && is_futile ? refuse_difference(copy) : err;
+}
+
 /* Reads the target or the source as of now, and adds to *tally. CAKE__PAGE_READ also writes each page to the target. */
 static int walk(copy_t *copy, bool is_target, cake__page_verb_t verb, uint64_t lasting_ms, cake__page_tally_t *tally)
 {
@@ -42,7 +59,7 @@ static int walk(copy_t *copy, bool is_target, cake__page_verb_t verb, uint64_t l
                                   is_target ? copy->load : 0, verb, &pager);
         if (err == 0 && verb == CAKE__PAGE_READ)
             err = cake__transfer_write(transfer, copy->target, copy->load, cake__buf_slice(&pager.records));
-        err = err != 0 ? err : cake__mirror_apply(&copy->mirror, copy->target, copy->load);
+        err = err != 0 ? err : apply_changes(copy);
         i += pager.is_at_end;
         pager.after_len = pager.is_at_end ? 0 : pager.after_len;
     }
@@ -195,7 +212,7 @@ static int follow(copy_t *copy, uint64_t idle_ms, bool *is_idle)
     cake_env_t *env = copy->transfer.node->env;
     const uint64_t started_ns = cake__now_ns(env);
     for (;;) {
-        int err = cake__mirror_apply(mirror, copy->target, copy->load);
+        int err = apply_changes(copy);
         const uint64_t now_ns = cake__now_ns(env), followed_ms = (now_ns - started_ns) / CAKE_NS_PER_MS;
         *is_idle = (now_ns - mirror->changed_ns) / CAKE_NS_PER_MS >= idle_ms;
         const bool gives_up =
@@ -233,6 +250,7 @@ static int finish(copy_t *copy, uint64_t walk_ms, verdict_t *verdict)
             err = compare(copy, walk_ms, &is_equal);
         const bool is_changing = !mirror->has_gap && (!is_idle || mirror->changes != changes);
         *verdict = is_changing ? STILL_CHANGING : is_equal ? VERIFIED : DIFFERENT;
+        *verdict = mirror->has_gap && copy->options.idle_ms != 0 ? DIFFERENT : *verdict;
         differences += *verdict == DIFFERENT;
         if (err != 0 || *verdict == VERIFIED || mirror->has_gap || differences == COMPARISONS ||
             (is_changing && copy->options.idle_ms == 0 && (!is_idle || rounds >= COMPARISONS)))
@@ -250,13 +268,8 @@ static int open_target(copy_t *copy, uint64_t records, verdict_t verdict)
                            "without a loss, copy with --until-idle",
         [DIFFERENT] = ", but the source has changed meanwhile, so the copy may differ"};
     cake__transfer_t *transfer = &copy->transfer;
-    if (verdict == DIFFERENT && !copy->options.confirm) {
-        transfer->outcome.needs_confirm = true;
-        return cake__outcome_say(&transfer->outcome, CAKE_ECONFLICT,
-                                 "the copy has missed changes of keyspace %s, so keyspace %s stays unavailable; copy "
-                                 "again, or pass --confirm to accept that the copy may differ",
-                                 copy->options.from, copy->options.to);
-    }
+    if (verdict == DIFFERENT && !copy->options.confirm)
+        return refuse_difference(copy);
     char changes[64] = "";
     if (copy->mirror.changes > 0)
         (void)snprintf(changes, sizeof changes, " and %llu concurrent changes",
@@ -301,6 +314,10 @@ static int run_copy(cake__transfer_t *transfer)
         (cake__is_shard_keyspace(cake__slice_str(copy->options.from)) ||
          cake__run_on_loop(env, find_source, copy) != 0))
         return cake__outcome_say(&transfer->outcome, CAKE_ENOTFOUND, "keyspace %s does not exist, or is empty",
+                                 copy->options.from);
+    if (err == 0 && copy->source != NULL && cake__transfer_load_of(transfer, copy->source) != 0)
+        return cake__outcome_say(&transfer->outcome, CAKE_ECONFLICT,
+                                 "keyspace %s cannot be read, because it was deleted or is not loaded yet",
                                  copy->options.from);
     err = err != 0 ? err : create_target(copy);
     err = err != 0 ? err : empty_target(copy);

@@ -34,6 +34,10 @@ static int check_room(cake__operation_t *operation, const cake__planned_keyspace
     size_t count = 0;
     for (const cake__sharded_t *keyspace = store->sharded; keyspace != NULL; keyspace = keyspace->next)
         count++;
+    size_t removed = 0; /* These shards keep their memory until the store closes. */
+    for (const cake__sharded_t *keyspace = store->sharding->removed; keyspace != NULL;
+         keyspace = keyspace->next_removed)
+        removed += keyspace->definition.shard_count;
     const creation_t *creation = operation->state;
     const cake__shard_planner_t *planner = operation->parts.registers->shard_planner;
     const bool is_occupied =
@@ -44,7 +48,7 @@ static int check_room(cake__operation_t *operation, const cake__planned_keyspace
             "keyspace %s already has documents; create a sharded keyspace with another name, and "
             "fill it with datacake keyspace copy",
             wanted->name);
-    if (store->documents->keyspaces.count + wanted->shard_count >= CAKE__KEYSPACES_MAX)
+    if (cake__max_u64(store->documents->keyspaces.count, removed) + wanted->shard_count >= CAKE__KEYSPACES_MAX)
         return cake__operation_say(operation, CAKE_ETOOBIG,
                                    "a node can track %u keyspaces and shards, including those that were deleted since "
                                    "its start; choose fewer shards, or restart the nodes one by one",
@@ -123,10 +127,11 @@ static int step(cake__operation_t *operation)
         return result;
     const cake__sharded_t *existing = cake__sharded_find(operation->parts.store, cake__slice_str(wanted.name));
     if (existing != NULL && cake__sharded_is_deleted(existing))
-        return cake__operation_say(operation, CAKE_ECONFLICT,
-                                   "an earlier keyspace %s is still being deleted; to wait for that, run: datacake "
-                                   "keyspace delete %s",
-                                   wanted.name, wanted.name);
+        return cake__operation_say(
+            operation, CAKE_ECONFLICT,
+            "an earlier keyspace %s is still being deleted, until every node has erased its copies; if a node is down, "
+            "start it or remove it with datacake forget",
+            wanted.name);
     creation->is_in_plan = existing != NULL && cake__keyspace_has_counts(&existing->definition, &wanted) &&
                            existing->definition.shard_count == wanted.shard_count;
     creation->has_wished &= existing == NULL;

@@ -1,6 +1,6 @@
-/* delete_keyspace.c deletes a sharded keyspace with two plans. The first plan takes all members from the shards, so that
- * requests fail and the nodes erase their copies. The planner removes the keyspace with the second plan, as soon as
- * every replica of the store has erased its copies. The second plan needs no running operation. */
+/* delete_keyspace.c deletes a sharded keyspace with two plans. The first plan takes all members from the shards, so
+ * that requests fail and the nodes erase their copies. The planner removes the keyspace with the second plan, as soon
+ * as every replica of the store has erased its copies. The second plan needs no running operation. */
 #include "cluster/operations/replica_counts.h"
 #include "register/shard_planner.h"
 #include "register/voters.h"
@@ -35,12 +35,7 @@ static int find_keyspace(cake__operation_t *operation, deletion_t *deletion)
         return cake__operation_say(
             operation, CAKE_ENOTFOUND,
             "there is no sharded keyspace %s; to empty an ordinary keyspace, run: datacake drop %s", name, name);
-    if (deletion->keyspace->is_served && !cake__sharded_is_deleted(deletion->keyspace))
-        return cake__operation_say(
-            operation, CAKE_ECONFLICT,
-            "a Redis database uses keyspace %s; first give that database another keyspace on all "
-            "nodes, or empty it with FLUSHDB",
-            name);
+    operation->parts.registers->shard_planner->serving = 0;
     return 0;
 }
 
@@ -58,6 +53,12 @@ static int step(cake__operation_t *operation)
     const bool is_deleted = cake__sharded_is_deleted(keyspace);
     if (!keyspace->is_removed && (result = cake__counts_check_versions(operation)) != 0)
         return result;
+    const uint16_t serving = operation->parts.registers->shard_planner->serving;
+    if (!is_deleted && serving != 0)
+        return cake__operation_say(operation, CAKE_ECONFLICT,
+                                   "a Redis database uses keyspace %s on node %u; first give that database another "
+                                   "keyspace on all nodes",
+                                   name, serving);
     /* The request also keeps the surveys running, which spread the plan and tell this node who has stored it. */
     cake__shard_planner_change(operation->parts.registers, &keyspace->definition, NULL);
     if (!is_deleted)

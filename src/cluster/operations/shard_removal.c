@@ -87,6 +87,8 @@ static void on_surveyed(const cake__store_survey_t *survey, void *arg)
         if ((cake__layout_find(&shard->layout, operation->request.node_id) & cake__layout_voters(&shard->layout)) == 0)
             continue;
         const unsigned hosts = count_hosts(drain, &parts, survey, shard);
+        drain->has_quotas |=
+            hosts < shard->keyspace->definition.replicas && shard->keyspace->definition.quota_count > 0;
         if (hosts < shard->keyspace->definition.replicas)
             cake__shard_tally_add(hosts == 0 ? &drain->orphaned : &drain->stranded, shard);
     }
@@ -108,7 +110,9 @@ int cake__shard_drain_refuse(const cake__shard_drain_t *drain)
 {
     cake__operation_t *operation = drain->operation;
     const bool is_last = drain->orphaned.count > 0;
-    char remedy[64] = "start or add a node";
+    char remedy[96] = "start or add a node";
+    if (drain->has_quotas)
+        (void)snprintf(remedy, sizeof remedy, "start or add a node in its data center, or run datacake keyspace alter");
     if (drain->full_node != 0)
         (void)snprintf(remedy, sizeof remedy, "free disk space on node %u, or add a node", drain->full_node);
     (void)cake__operation_say(operation, 0, "no other node can take %s from node %u; first %s%s",

@@ -13,6 +13,7 @@ typedef struct cake__shard_drain {
     cake__shard_tally_t stranded; /* No node can take the place of the draining node in these shards. */
     cake__shard_tally_t orphaned; /* These shards would have no replica at all. */
     uint16_t full_node;           /* This node would take shards if it were not full. It may be 0. */
+    bool has_quotas;              /* One of those shards has a replica count for each data center. */
 } cake__shard_drain_t;
 
 /* Returns whether *drain is recent. Otherwise, the function starts a survey, and the step must wait. */

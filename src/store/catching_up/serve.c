@@ -478,6 +478,18 @@ void cake__servings_end(cake_store_t *store, uint16_t node_id)
     }
 }
 
+void cake__servings_end_in(cake__held_t *keyspace)
+{
+    if (keyspace->serving_count == 0)
+        return;
+    CAKE_LIST_FOR_EACH_SAFE(link, &keyspace->store->servings->all)
+    {
+        serving_t *serving = CAKE_CONTAINER_OF(link, serving_t, link);
+        if (serving->keyspace == keyspace)
+            end_serving(serving);
+    }
+}
+
 /* Of the sessions between two requests, ends the one that has been so for longest, if its receiver has more places than
  * this one will have, or does not go on. Two receivers never take a place from each other in turn. */
 static bool give_place(cake_store_t *store, uint16_t node_id)

@@ -21,6 +21,7 @@ typedef struct cake__servings {
 
 void cake__servings_free(cake_store_t *store);                  /* idle ones; the others end with their answer */
 void cake__servings_end(cake_store_t *store, uint16_t node_id); /* that node has restarted */
+void cake__servings_end_in(cake__held_t *keyspace);             /* The keyspace was deleted. */
 void cake__serving_tick(void *store);
 void cake__serving_goes_on(cake_store_t *store, uint64_t token); /* the receiver is still writing its part */
 

@@ -192,7 +192,7 @@ static bool comes_from_others(cake__want_t *want)
     const cake__actor_dots_t *theirs;
     cake__actor_dots_t spare, our_spare;
     cake__run_t gap;
-    if (want->is_forced || !store->is_joined)
+    if (want->is_forced || want->is_urgent || !store->is_joined)
         return false;
     for (uint32_t index = 0; (theirs = cake__context_actor(&want->context, &index, &spare)) != NULL; index++) {
         if (!cake__actor_dots_gap(theirs, cake__context_view(ours, theirs->actor, &our_spare), 1, &gap))
@@ -235,9 +235,10 @@ int cake__want(cake__held_t *keyspace, uint16_t node_id, const cake__context_t *
     if (want == NULL)
         return CAKE_ENOMEM;
     const bool is_listed = kind == CAKE__WANT_LISTED || kind == CAKE__WANT_FORCED;
-    want->is_forced |= kind == CAKE__WANT_FORCED || kind == CAKE__WANT_COPY || kind == CAKE__WANT_URGENT;
-    if (kind == CAKE__WANT_URGENT && want->state == CAKE__WANT_WAITING && want->failures == 0)
+    want->is_forced |= kind == CAKE__WANT_FORCED || kind == CAKE__WANT_COPY;
+    if (kind == CAKE__WANT_URGENT && want->state == CAKE__WANT_WAITING && want->failures == 0 && !want->is_deferred)
         postpone(want, 0);
+    want->is_urgent |= kind == CAKE__WANT_URGENT;
     want->source->listed_count += is_listed && !want->is_listed;
     want->is_listed |= is_listed;
     int err = is_listed ? cake__context_join(&want->listed, context) : 0;
@@ -330,6 +331,8 @@ uint32_t cake__want_pulled(cake__held_t *keyspace, cake__want_source_t *source, 
     uint32_t failures = 0;
     if (want != NULL) {
         want->is_forced &= end != CAKE__PULL_FINISHED;
+        want->is_urgent &= end != CAKE__PULL_FINISHED;
+        want->is_deferred = end == CAKE__PULL_BUSY;
         want->failures = failures = end == CAKE__PULL_FAILED ? want->failures + 1 : 0;
         postpone(want, end == CAKE__PULL_BUSY ? BUSY_MS * CAKE_NS_PER_MS : backoff_ns(failures));
     }

@@ -55,6 +55,8 @@ typedef struct cake__want {
     cake__context_t listed;  /* what it had when it was asked for all that it has; empty unless is_listed */
     bool is_forced;          /* run a session even if the context is covered */
     bool is_listed;          /* some of what it had then is not here; writes that have come since are no part of that */
+    bool is_urgent;          /* A read waits for this want (CAKE__WANT_URGENT). */
+    bool is_deferred;        /* The source was busy at the last pull, so not even a read shortens the pause. */
 } cake__want_t;
 
 /* Of a store. A storage that refuses what comes (a full disk) refuses it in all keyspaces: then one pull at a time

@@ -20,6 +20,10 @@ typedef struct cake__document_hooks {
     /* The TTL of a collection has run out. Works like cake__wipe_as_of_async. */
     int (*delete_collection)(cake_store_t *store, const char *keyspace, const cake__wipe_key_t *wipe, cake_hlc_t as_of,
                              cake_done_fn fn, void *arg);
+    /* A read waits for these writes of a peer. Works like cake__want with CAKE__WANT_URGENT. */
+    int (*fetch_writes)(cake__held_t *keyspace, uint16_t node_id, const cake__context_t *context);
+    /* A hidden keyspace has become an ordinary one again. */
+    void (*on_relisted)(cake__held_t *keyspace);
     void (*on_discarded)(cake__held_t *keyspace);
     void (*on_freeing)(cake__held_t *keyspace);
 

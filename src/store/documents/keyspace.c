@@ -237,6 +237,7 @@ void cake__keyspace_relist(cake__held_t *keyspace)
     keyspace->changed_version = 0;
     cake__orswot_set_joined(keyspace->set, keyspace->store->is_joined);
     cake__keyspace_committed(keyspace);
+    keyspace->store->hooks->on_relisted(keyspace);
 }
 
 bool cake__keyspace_is_hidden(const cake__held_t *keyspace)

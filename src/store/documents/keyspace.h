@@ -70,7 +70,7 @@ struct cake__held {
      * changed_version is UINT64_MAX, so that equal digests prove nothing about it. */
     bool is_unlisted;
     bool is_erasing;        /* The set has been discarded, and the rows are being erased (sharding/erase.h). */
-    bool is_deleted;        /* The sharded keyspace was deleted, so this orphan must be erased (sharding/erase.h). */
+    bool is_deleted;        /* The rows belong to a deleted sharded keyspace, and must be erased (sharding/erase.h). */
     bool is_listed_cleared; /* The keyspace is in a list of store->clearings. */
 };
 

@@ -3,7 +3,7 @@
 
 #include <stdio.h>
 
-#include "store/catching_up/want.h"
+#include "store/documents/hooks.h"
 #include "store/documents/keyspace.h"
 #include "store/reading/read_at.h"
 #include "store/replicas/features.h"
@@ -42,7 +42,7 @@ static int fetch_missing(const awaited_t *awaited)
         return CAKE_ENOTJOINED;
     if (cake__context_covers(cake__keyspace_context(keyspace), &awaited->context))
         return 0;
-    const int err = cake__want(keyspace, read->asked[awaited->index].node_id, &awaited->context, 0, CAKE__WANT_URGENT);
+    const int err = read->store->hooks->fetch_writes(keyspace, read->asked[awaited->index].node_id, &awaited->context);
     return err != 0 ? err : CAKE_EBUSY;
 }
 

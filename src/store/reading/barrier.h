@@ -12,7 +12,8 @@
 #include "store/common/replica_set.h"
 
 /* Starts a barrier on an unsharded keyspace or on the local copy of a shard. Any thread may call this function. After
- * 0, fn runs once on the event loop thread, with 0, CAKE_EVERSION during an upgrade, or an error of cake_store_get_at. */
+ * 0, fn runs once on the event loop thread, with 0, CAKE_EVERSION during an upgrade, or an error of
+ * cake_store_get_at. */
 int cake__read_barrier(cake_store_t *store, cake_slice_t keyspace, cake_consistency_t level, cake_done_fn fn,
                        void *arg);
 

@@ -7,6 +7,7 @@
  */
 #include <stdio.h>
 
+#include "store/catching_up/serve.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"
 #include "store/found.h"
@@ -41,7 +42,7 @@ typedef struct {
 typedef struct {
     cake__task_t task;
     cake_store_t *store;
-    cake_meta_write_t metas[3];
+    cake_meta_write_t metas[4];
     cake__buf_t bytes;
     uint64_t version;
 } plan_write_t;
@@ -54,8 +55,10 @@ static void on_stored(cake__task_t *task, int err)
     cake_store_t *store = write->store;
     CAKE_ASSERT(store->sharding->is_storing && write->version >= store->sharding->stored_version);
     store->sharding->is_storing = false;
-    if (err == 0)
+    if (err == 0) {
         store->sharding->stored_version = write->version;
+        store->sharding->eraser->has_list = write->metas[3].value.len > 0;
+    }
     cake__buf_free(&write->bytes);
     cake__free(store->alloc, write);
     CAKE_ASSERT(store->sharding->stored_version <= store->sharding->version);
@@ -73,7 +76,8 @@ static void store_plan(cake_store_t *store)
 {
     cake__store_sharding_t *sharding = store->sharding;
     if (sharding->is_storing || store->state != CAKE__STORE_RUNNING ||
-        (!cake__lineages_need_storing(store) && sharding->stored_version == sharding->version))
+        (!cake__lineages_need_storing(store) && !sharding->eraser->is_list_due &&
+         sharding->stored_version == sharding->version))
         return;
     plan_write_t *write = cake__calloc(store->alloc, 1, sizeof *write);
     if (write == NULL)
@@ -84,6 +88,8 @@ static void store_plan(cake_store_t *store)
     cake__put_identity(store, CAKE__STORE_FORMAT, &write->bytes);
     const size_t marks = write->bytes.len;
     cake__lineages_encode(store, &write->bytes);
+    const size_t list = write->bytes.len;
+    cake__erase_put_list(store, &write->bytes);
     if (write->bytes.err != 0) {
         cake__buf_free(&write->bytes);
         cake__free(store->alloc, write);
@@ -92,10 +98,15 @@ static void store_plan(cake_store_t *store)
     write->metas[0] = (cake_meta_write_t){cake__slice_str(CAKE__PLAN_META), cake__slice(write->bytes.data, len)};
     write->metas[1] =
         (cake_meta_write_t){cake__slice_str(CAKE__IDENTITY_META), cake__slice(write->bytes.data + len, marks - len)};
-    write->metas[2] = (cake_meta_write_t){cake__slice_str(CAKE__OUTDATED_META),
-                                          cake__slice(write->bytes.data + marks, write->bytes.len - marks)};
-    write->task = (cake__task_t){
-        .finish = on_stored, .metas = write->metas, .meta_count = 3, .is_apart = true, .may_overdraw = true};
+    write->metas[2] =
+        (cake_meta_write_t){cake__slice_str(CAKE__OUTDATED_META), cake__slice(write->bytes.data + marks, list - marks)};
+    write->metas[3] = (cake_meta_write_t){cake__slice_str(CAKE__DELETED_META),
+                                          cake__slice(write->bytes.data + list, write->bytes.len - list)};
+    write->task = (cake__task_t){.finish = on_stored,
+                                 .metas = write->metas,
+                                 .meta_count = CAKE_COUNT_OF(write->metas),
+                                 .is_apart = true,
+                                 .may_overdraw = true};
     sharding->is_storing = true;
     cake__lane_submit(&store->lanes->all[0], &write->task);
 }
@@ -196,6 +207,8 @@ static void change_layout(cake__store_shard_t *shard, const cake__layout_t *layo
     shard->layout = *layout;
     cake__member_progress_reset(shard);
     cake__wants_free(shard->held);
+    if (cake__layout_is_deleted(layout)) /* A session would delay the erasure until its timeout. */
+        cake__servings_end_in(shard->held);
     cake__keyspace_forget_all_acked(shard->held);
     cake__shard_writes_restart(shard);
     cake__shard_take_role(shard);
@@ -215,7 +228,8 @@ static void follow_closure(cake_store_t *store, const cake__closure_t *closure)
     sharding->closure = *closure;
 }
 
-/* The copies and the hidden keyspace become orphans (erase.h). A recovery can also lose a keyspace without a deletion. */
+/* The copies and the hidden keyspace become orphans (erase.h). A recovery can also lose a keyspace without a
+ * deletion. */
 static void remove_keyspace(cake_store_t *store, cake__sharded_t *keyspace)
 {
     cake__log(store->log, CAKE_LOG_INFO, "the sharded keyspace %s no longer exists", keyspace->definition.name);
@@ -235,6 +249,17 @@ static void remove_keyspace(cake_store_t *store, cake__sharded_t *keyspace)
     cake__keyspace_get(store, cake__slice_str(keyspace->definition.name))->is_deleted = is_deleted;
 }
 
+static void log_change(const cake_store_t *store, const cake__sharded_t *keyspace, const cake__store_plan_t *plan,
+                       const cake__planned_keyspace_t *next)
+{
+    if (cake__layout_is_deleted(&plan->layouts[next->first]) && !cake__sharded_is_deleted(keyspace))
+        cake__log(store->log, CAKE_LOG_INFO, "the sharded keyspace %s is being deleted", next->name);
+    else if (next->is_resizing &&
+             (!keyspace->definition.is_resizing || next->replicas != keyspace->definition.replicas))
+        cake__log(store->log, CAKE_LOG_INFO, "keyspace %s has new replica counts, with %u replicas in total",
+                  next->name, next->replicas);
+}
+
 /* Publishes the list, and unlinks the keyspaces that the plan lacks. Other threads may be walking the list. */
 static void follow_keyspaces(cake_store_t *store, const cake__store_plan_t *plan, cake__sharded_t *first)
 {
@@ -243,6 +268,7 @@ static void follow_keyspaces(cake_store_t *store, const cake__store_plan_t *plan
     for (cake__sharded_t *keyspace = first; keyspace != NULL; keyspace = keyspace->next) {
         const cake__planned_keyspace_t *definition = cake__store_plan_find(plan, keyspace->definition.name);
         if (is_same_keyspace(&keyspace->definition, plan, definition)) {
+            log_change(store, keyspace, plan, definition);
             cake__keyspace_set_counts(&keyspace->definition, definition);
             keyspace->definition.is_resizing = definition->is_resizing;
             keyspace->definition.first = definition->first;
@@ -273,7 +299,6 @@ static void follow(cake_store_t *store, const cake__store_plan_t *plan, cake__sh
     follow_keyspaces(store, plan, keyspaces);
     for (size_t i = 0; i < plan->keyspace_count; i++) {
         cake__held_t *hidden = cake__keyspace_get(store, cake__slice_str(plan->keyspaces[i].name));
-        hidden->is_deleted = false;
         cake__keyspace_unlist(hidden);
         cake__wants_free(hidden); /* No peer serves it anymore. */
     }
@@ -492,7 +517,7 @@ int cake__sharding_load(cake_store_t *store)
         err = cake__lineages_load(store);
     if (err == 0 && bytes.len > 0)
         err = cake__sizes_load(store);
-    cake__erase_load(store);
+    err = err != 0 ? err : cake__erase_load(store);
     cake__buf_free(&bytes);
     return err == CAKE_EPARSE ? CAKE_ECORRUPT : err;
 }

@@ -7,7 +7,6 @@
 #include "store/sharding/lineage.h"
 #include "store/sharding/poll.h"
 #include "store/replicas/peers.h"
-#include "store/watching/watch_from.h"
 #include "store/writing/write.h"
 
 #define STEP_ROWS 512u /* Other writes wait for a batch of this many erasures. */
@@ -213,33 +212,80 @@ static cake__held_t *review_orphans(cake_store_t *store)
     if (!eraser->may_have_orphans || sharding->stored_version < sharding->renumbered)
         return NULL;
     cake__held_t *held, *found = NULL;
-    bool has_freed = false;
-    eraser->may_have_orphans = false;
+    bool has_freed = false, is_pending = false;
     for (size_t cursor = 0; (held = cake__map_next(&store->documents->keyspaces, &cursor)) != NULL;) {
-        if (!is_orphan(held))
+        if (!held->is_deleted && !is_orphan(held))
             continue;
         if (held->is_erasing || (held->is_deleted && has_rows(held))) {
-            eraser->may_have_orphans = true;
+            is_pending = true;
             found = held != eraser->failed && cake__keyspace_is_idle(held) ? held : found;
-        } else if (!cake__is_shard_keyspace(cake__slice_str(held->name))) {
+            continue;
+        }
+        held->is_deleted &= eraser->has_list;
+        if (!eraser->has_list && is_orphan(held) && cake__keyspace_is_hidden(held)) {
             cake__keyspace_relist(held);
-            cake__watches_wake(held);
             has_freed = true;
         }
     }
+    eraser->may_have_orphans = is_pending || eraser->has_list;
+    eraser->is_list_due = eraser->has_list && !is_pending;
     if (has_freed)
         cake__writes_release_held(store);
     return found;
 }
 
-void cake__erase_load(cake_store_t *store)
+void cake__erase_put_list(cake_store_t *store, cake__buf_t *out)
+{
+    cake__eraser_t *eraser = store->sharding->eraser;
+    const cake__held_t *held;
+    eraser->is_list_due = false;
+    for (size_t cursor = 0;
+         eraser->may_have_orphans && (held = cake__map_next(&store->documents->keyspaces, &cursor)) != NULL;) {
+        if (held->is_deleted && has_rows(held)) {
+            cake__put_string(out, cake__slice_str(held->name));
+            eraser->has_list = true;
+        }
+    }
+}
+
+static int on_list(void *list, cake_slice_t name, cake_slice_t value)
+{
+    if (cake__slice_equal(name, cake__slice_str(CAKE__DELETED_META)))
+        cake__put_bytes(list, value.data, value.len);
+    return 0;
+}
+
+/* A name whose keyspace is already erased gets an empty one, because it must stay closed until the list is removed. */
+static int load_list(cake_store_t *store)
+{
+    cake__buf_t list = {.alloc = store->alloc};
+    int err = store->storage->ops->metas(store->storage, 0, cake__slice_str(CAKE__DELETED_META), on_list, &list);
+    err = err != 0 ? err : list.err;
+    store->sharding->eraser->has_list = list.len > 0;
+    for (cake__reader_t reader = cake__reader(list.data, list.len); err == 0 && cake__reader_left(&reader) > 0;) {
+        const cake_slice_t name = cake__get_string(&reader, CAKE_KEYSPACE_NAME_MAX);
+        cake__held_t *held;
+        err =
+            cake__is_name(name, CAKE_KEYSPACE_NAME_MAX) ? cake__keyspace_find(store, name, true, &held) : CAKE_ECORRUPT;
+        if (err == 0)
+            held->is_deleted = held->shard == NULL;
+    }
+    cake__buf_free(&list);
+    return err;
+}
+
+int cake__erase_load(cake_store_t *store)
 {
     cake__held_t *held;
-    store->sharding->eraser->may_have_orphans = store->sharding->version != 0;
+    if (store->sharding->version == 0)
+        return 0;
+    store->sharding->eraser->may_have_orphans = true;
+    const int err = load_list(store);
     for (size_t cursor = 0; (held = cake__map_next(&store->documents->keyspaces, &cursor)) != NULL;) {
-        if (held->is_erasing && store->sharding->version != 0)
+        if (held->is_erasing || held->is_deleted)
             cake__keyspace_unlist(held);
     }
+    return err;
 }
 
 bool cake__erase_is_pending(const cake_store_t *store, cake_slice_t name)

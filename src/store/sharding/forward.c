@@ -1,12 +1,12 @@
 /* forward.c implements the origin's side of forward.h, and the messages.
  *
  *     message   hail, version varint, requests and replies, the last stamp      response   is_accepted u8
- *     request   kind and flags u8, ID u64, shard string, timeout varint, stamp limit u64, body string, age varint?,
- *               read level u8?
+ *     request   kind and flags u8, ID u64, shard string, timeout varint, stamp limit u64, body string, age varint?
  *     reply     0 u8, ID u64, refusal u8 (the negated error or IS_BEHIND, or 0), body string
  *
- * Only a voter with the feature LINEAGES gets the first two flags. A voter that does not know HAS_LEVEL refuses the
- * request, because the kind seems to be unknown.
+ * Only a voter with the feature LINEAGES gets the first two flags. With HAS_LEVEL, the body begins with the read level
+ * as a u8. A voter that does not know that flag can therefore still skip the request, and refuses it as an unknown
+ * kind.
  */
 #include "store/sharding/forward.h"
 
@@ -501,7 +501,10 @@ static void take_item(cake__peer_t *peer, bool is_ahead, cake__reader_t *reader)
     request.body = cake__get_string(reader, CAKE__FORWARD_BYTES_MAX);
     demand_t demand = {.needs_current = (kind & NEEDS_CURRENT) != 0};
     demand.age_ms = (kind & HAS_AGE) != 0 ? cake__get_varint(reader) : 0;
-    demand.read_level = (kind & HAS_LEVEL) != 0 ? (cake_consistency_t)cake__get_u8(reader) : CAKE_NONE;
+    if ((kind & HAS_LEVEL) != 0 && request.body.len > 0) {
+        demand.read_level = *(const uint8_t *)request.body.data;
+        request.body = cake__slice((const uint8_t *)request.body.data + 1, request.body.len - 1);
+    }
     if (cake_consistency_name(demand.read_level) == NULL)
         reader->err = CAKE_EPARSE;
     if (reader->err != 0)
@@ -581,11 +584,12 @@ static void put_requests(cake__peer_t *peer, cake__buf_t *out)
         cake__put_string(out, cake__slice_str(request->shard->name));
         cake__put_varint(out, left_ms);
         cake__put_u64(out, request->stamp_limit);
-        cake__put_string(out, request->spec.body);
-        if (demand.age_ms != 0)
-            cake__put_varint(out, demand.age_ms);
+        cake__put_varint(out, (demand.read_level != CAKE_NONE) + request->spec.body.len);
         if (demand.read_level != CAKE_NONE)
             cake__put_u8(out, (uint8_t)demand.read_level);
+        cake__put_bytes(out, request->spec.body.data, request->spec.body.len);
+        if (demand.age_ms != 0)
+            cake__put_varint(out, demand.age_ms);
     }
 }
 

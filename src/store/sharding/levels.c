@@ -90,6 +90,8 @@ const char *cake__shard_explain(const cake__store_shard_t *shard, cake_consisten
     const cake__members_t down = cake__layout_counted(layout) & ~cake__shard_live_members(shard);
     const char *name = cake_consistency_name(level);
     char nodes[CAKE__MEMBERS_TEXT_MAX];
+    if (cake__layout_is_deleted(layout))
+        return cake__shard_say_closed(shard, out);
     if (result->err == CAKE_ECONSISTENCY)
         return cake__shard_say(shard, out, "consistency level %s requires %u replicas, but only %u responded in time",
                                name, result->required, result->responses);

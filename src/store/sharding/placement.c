@@ -1,275 +1,15 @@
 /* placement.c implements placement.h.
  *
- * A node is eligible for a shard if the keyspace has a free quota in its data center, and if the shard fits on its disk.
- * The replicas of a shard are spread over machines first, and over data centers second. Among equally good nodes, each
- * node gets a share of every keyspace that is proportional to its capacity. */
+ * A node is eligible for a shard if the keyspace has a free quota in its data center, and if the shard fits on its
+ * disk. The replicas of a shard are spread over machines first, and over data centers second. Among equally good nodes,
+ * each node gets a share of every keyspace that is proportional to its capacity. */
 #include "store/sharding/placement.h"
 
 #include "node/domain.h"
+#include "store/sharding/placement_private.h"
 
-#define CANCEL_AFTER_MS    15000u /* A copy survives a restart of its target that takes less than this time. */
 #define MOVES_PER_ROUND    16u
 #define BALANCE_HYSTERESIS 0.98 /* Disks that differ by less than 2% cause no moves. */
-
-typedef cake__shard_host_t host_t;
-
-static host_t *find_host(const cake__placement_t *placement, uint16_t node_id)
-{
-    host_t *host = placement->hosts, *end = host + placement->host_count;
-    while (host < end && host->node_id != node_id)
-        host++;
-    CAKE_ASSERT(host < end);
-    return host;
-}
-
-static host_t *host_at(const cake__placement_t *placement, const cake__layout_t *layout, unsigned position)
-{
-    return find_host(placement, layout->members[position].node_id);
-}
-
-static bool accepts_shards(const host_t *host)
-{
-    return host->intent == CAKE__HOST_STAYS && host->report != NULL && !host->report->is_full;
-}
-
-static size_t number_of(const cake__placement_t *placement, const cake__layout_t *layout)
-{
-    const cake__layout_t *layouts = placement->plan->layouts;
-    CAKE_ASSERT(layout >= layouts && layout < layouts + placement->plan->layout_count);
-    return (size_t)(layout - layouts);
-}
-
-/* Returns what the host has reported about its copy of the shard, or NULL. */
-static const cake__copy_report_t *copy_on(const cake__placement_t *placement, const cake__layout_t *layout,
-                                          const host_t *host)
-{
-    return cake__survey_copy(host->report, number_of(placement, layout));
-}
-
-static cake__shard_bulk_t bulk_of(const cake__placement_t *placement, const cake__layout_t *layout)
-{
-    cake__shard_bulk_t largest = {0};
-    for (unsigned i = 0; i < layout->count; i++) {
-        const cake__shard_bulk_t bulk =
-            cake__copy_bulk(host_at(placement, layout, i)->report, number_of(placement, layout));
-        largest = cake__bulk_is_better(&bulk, &largest) ? bulk : largest;
-    }
-    return largest;
-}
-
-/* Returns how many bytes of the shard the host's disk still lacks. */
-static uint64_t bytes_left(const cake__placement_t *placement, const cake__layout_t *layout,
-                           const cake__shard_bulk_t *bulk, const host_t *host)
-{
-    const double copied = cake__copied_part(bulk, host->report, number_of(placement, layout));
-    return (uint64_t)((1 - copied) * (double)bulk->disk_bytes);
-}
-
-/* A node that does not know the lineage yet cannot say whether its copy is outdated. */
-static bool may_be_outdated(const cake__placement_t *placement, const cake__layout_t *layout, const host_t *host)
-{
-    const cake__copy_report_t *copy = layout->lineage == 0 ? NULL : copy_on(placement, layout, host);
-    return copy != NULL && copy->has_copy && (copy->is_outdated || host->report->stored_version < layout->lineage);
-}
-
-static bool has_usable_copy(const cake__placement_t *placement, const cake__layout_t *layout, const host_t *host)
-{
-    const cake__copy_report_t *copy = copy_on(placement, layout, host);
-    return copy != NULL && copy->has_copy && !may_be_outdated(placement, layout, host);
-}
-
-/* Returns the members that will hold the shard after the running move. */
-static cake__members_t intended(const cake__layout_t *layout)
-{
-    return layout->phase == CAKE__SHARD_STABLE ? cake__layout_voters(layout)
-                                               : cake__layout_with(layout, CAKE__MEMBER_NEXT);
-}
-
-static cake__members_t newcomers(const cake__layout_t *layout)
-{
-    return cake__layout_with(layout, CAKE__MEMBER_NEXT) & ~cake__layout_voters(layout);
-}
-
-/* Returns the members that have reported, and those that have been silent for less than patience_ms. */
-static cake__members_t responsive(const cake__placement_t *placement, const cake__layout_t *layout,
-                                  uint64_t patience_ms)
-{
-    cake__members_t members = 0;
-    for (unsigned i = 0; i < layout->count; i++) {
-        const host_t *host = host_at(placement, layout, i);
-        members |= host->report != NULL || host->silent_ms < patience_ms ? 1u << i : 0;
-    }
-    return members;
-}
-
-static bool can_finish(const cake__layout_t *layout, cake__members_t live)
-{
-    return cake__layout_intersects(layout, live) && cake__layout_has_next_majority(layout, live);
-}
-
-/* Returns the position of the host, which is added as a former replica if necessary. The layout must have room. */
-static unsigned add_member(cake__layout_t *layout, const host_t *host)
-{
-    const cake__members_t found = cake__layout_find(layout, host->node_id);
-    const unsigned position = found != 0 ? (unsigned)__builtin_ctz(found) : layout->count++;
-    CAKE_ASSERT(position < CAKE__MEMBERS_MAX && host->report != NULL);
-    layout->members[position] = (cake__shard_member_t){.disk = host->report->disk,
-                                                       .zone = host->zone,
-                                                       .node_id = host->node_id,
-                                                       .flags = found != 0 ? layout->members[position].flags : 0};
-    return position;
-}
-
-static bool has_room_for(const cake__layout_t *layout, const host_t *host)
-{
-    return layout->count < CAKE__MEMBERS_MAX || cake__layout_find(layout, host->node_id) != 0;
-}
-
-/* ---- The phases of a move ---------------------------------------------------------------------------------------- */
-
-static void end_move(cake__layout_t *layout, bool is_canceled)
-{
-    CAKE_ASSERT(layout->phase == CAKE__SHARD_JOINT || (is_canceled && layout->phase == CAKE__SHARD_COPYING));
-    for (unsigned i = 0; i < layout->count; i++) {
-        uint8_t *flags = &layout->members[i].flags;
-        if (is_canceled)
-            *flags &= (uint8_t) ~(CAKE__MEMBER_NEXT | CAKE__MEMBER_OVERDUE);
-        else
-            *flags = (*flags & CAKE__MEMBER_NEXT) != 0 ? CAKE__MEMBER_CURRENT : 0;
-    }
-    layout->phase = CAKE__SHARD_STABLE;
-}
-
-/* A node with another disk stays a member, because that disk may be a restored copy with the only surviving writes. */
-static bool note_losses(const cake__placement_t *placement, cake__layout_t *layout)
-{
-    const cake__members_t earlier_voters = cake__layout_voters(layout);
-    bool has_changed = false;
-    for (unsigned i = 0; i < layout->count; i++) {
-        cake__shard_member_t *member = &layout->members[i];
-        const host_t *host = host_at(placement, layout, i);
-        const bool has_new_disk = host->report != NULL && host->report->disk != member->disk;
-        const bool is_removed =
-            host->intent == CAKE__HOST_REMOVED && cake__members_have(cake__layout_receivers(layout), i);
-        if (!has_new_disk && !is_removed)
-            continue;
-        if ((member->flags & CAKE__MEMBER_NEXT) != 0)
-            end_move(layout, true);
-        member->flags |= (member->flags & CAKE__MEMBER_CURRENT) != 0 ? CAKE__MEMBER_LOST : 0;
-        member->disk = has_new_disk ? host->report->disk : member->disk;
-        has_changed = true;
-    }
-    const cake__members_t voters = cake__layout_voters(layout);
-    if (voters == earlier_voters || layout->phase == CAKE__SHARD_STABLE || !cake__layout_lacks_quorum(layout, voters))
-        return has_changed;
-    /* The newcomers may lack writes, so the move would hide the loss. Only a joint move that replaces all replicas
-     * continues, because its newcomers have the only copies. */
-    if (voters != 0 || layout->phase == CAKE__SHARD_COPYING)
-        end_move(layout, true);
-    else
-        layout->loss_ms = cake__max_u64(layout->loss_ms, placement->now_ms);
-    return has_changed;
-}
-
-/* A node with an outdated copy answers no poll, so a move or a purge would wait for that member forever. */
-static bool note_outdated_copies(const cake__placement_t *placement, cake__layout_t *layout)
-{
-    bool has_changed = false;
-    for (unsigned i = 0; i < layout->count && layout->lineage != 0; i++) {
-        uint8_t *flags = &layout->members[i].flags;
-        const host_t *host = host_at(placement, layout, i);
-        const bool is_outdated = (*flags & CAKE__MEMBER_LOST) != 0 && may_be_outdated(placement, layout, host);
-        if (host->report != NULL && is_outdated != ((*flags & CAKE__MEMBER_SET_ASIDE) != 0)) {
-            *flags ^= CAKE__MEMBER_SET_ASIDE;
-            has_changed = true;
-        }
-    }
-    return has_changed;
-}
-
-/* Returns the report of a member about the current epoch, or NULL. */
-static const cake__copy_report_t *copy_at(const cake__placement_t *placement, const cake__layout_t *layout,
-                                          unsigned position)
-{
-    const cake__copy_report_t *copy = copy_on(placement, layout, host_at(placement, layout, position));
-    return copy != NULL && copy->epoch == layout->epoch ? copy : NULL;
-}
-
-/* In the joint phase, every quorum may depend on a newcomer, so the move does not wait for one that is down. */
-static bool is_unfit(const cake__layout_t *layout, const host_t *newcomer)
-{
-    if (newcomer->intent != CAKE__HOST_STAYS)
-        return true;
-    if (newcomer->report != NULL)
-        return newcomer->report->is_full;
-    return newcomer->silent_ms > (layout->phase == CAKE__SHARD_JOINT ? 0 : CANCEL_AFTER_MS);
-}
-
-static bool advance_move(const cake__placement_t *placement, cake__layout_t *layout)
-{
-    cake__members_t caught_up = 0;
-    CAKE_ASSERT(layout->phase != CAKE__SHARD_STABLE && intended(layout) != 0);
-    for (unsigned i = 0; i < layout->count; i++) {
-        const cake__copy_report_t *copy = copy_at(placement, layout, i);
-        caught_up |= copy != NULL && copy->is_caught_up ? 1u << i : 0;
-        if (cake__members_have(newcomers(layout), i) && is_unfit(layout, host_at(placement, layout, i))) {
-            end_move(layout, true);
-            return true;
-        }
-    }
-    if ((newcomers(layout) & ~caught_up) == 0 && cake__layout_has_next_majority(layout, caught_up)) {
-        if (layout->phase == CAKE__SHARD_COPYING)
-            layout->phase = CAKE__SHARD_JOINT;
-        else
-            end_move(layout, false);
-        return true;
-    }
-    const bool is_stuck = !can_finish(layout, responsive(placement, layout, CANCEL_AFTER_MS));
-    if (is_stuck)
-        end_move(layout, true);
-    return is_stuck;
-}
-
-/* Removes the former replicas that are empty, outdated or gone. */
-static bool remove_former_members(const cake__placement_t *placement, cake__layout_t *layout)
-{
-    cake__layout_t kept = *layout;
-    kept.count = 0;
-    for (unsigned i = 0; i < layout->count; i++) {
-        const cake__copy_report_t *copy = copy_at(placement, layout, i);
-        const host_t *host = host_at(placement, layout, i);
-        const bool is_gone = host->intent >= CAKE__HOST_FORGOTTEN || may_be_outdated(placement, layout, host);
-        if (layout->members[i].flags != 0 || !(is_gone || (copy != NULL && !copy->has_copy)))
-            kept.members[kept.count++] = layout->members[i];
-    }
-    const bool has_changed = kept.count != layout->count;
-    *layout = kept;
-    return has_changed;
-}
-
-/* A node that returns after its removal becomes a former replica, so that it can hand over its writes. */
-static bool add_stray_copies(const cake__placement_t *placement, cake__layout_t *layout)
-{
-    const unsigned count = layout->count;
-    for (const host_t *host = placement->hosts; host < placement->hosts + placement->host_count; host++) {
-        if (has_usable_copy(placement, layout, host) && host->report->stored_version >= layout->epoch &&
-            cake__layout_find(layout, host->node_id) == 0 && has_room_for(layout, host))
-            (void)add_member(layout, host);
-    }
-    return layout->count != count;
-}
-
-static bool follow_reports(const cake__placement_t *placement, cake__layout_t *layout)
-{
-    if (layout->count == 0)
-        return false;
-    const bool has_losses = note_losses(placement, layout);
-    if (note_outdated_copies(placement, layout) || has_losses)
-        return true;
-    if (layout->phase != CAKE__SHARD_STABLE)
-        return advance_move(placement, layout);
-    return remove_former_members(placement, layout) || add_stray_copies(placement, layout);
-}
 
 /* ---- Loads ------------------------------------------------------------------------------------------------------- */
 
@@ -633,7 +373,8 @@ static bool repair_shard(const cake__placement_t *placement, cake__layout_t *lay
     if (choice.count == replicas && current == replicas)
         return false;
     add_targets(&search, &choice);
-    keep_voters(&search, CAKE__HOST_STAYS, replicas, &choice);
+    if (choice.count < replicas)
+        keep_voters(&search, CAKE__HOST_STAYS, current > replicas ? current : replicas, &choice);
     keep_voters(&search, CAKE__HOST_LEAVES, replicas, &choice);
     unsigned required = 0;
     for (unsigned i = 0; i < layout->count; i++)
@@ -798,7 +539,7 @@ bool cake__place_shards(const cake__placement_t *placement)
     const cake__planned_keyspace_t *end = plan->keyspace_count == 0 ? NULL : plan->keyspaces + plan->keyspace_count;
     bool has_changed = false;
     for (size_t number = 0; number < plan->layout_count; number++) {
-        if (follow_reports(placement, &plan->layouts[number])) {
+        if (cake__layout_follow_reports(placement, &plan->layouts[number])) {
             plan->layouts[number].epoch = plan->version;
             has_changed = true;
         }

@@ -7,7 +7,8 @@
  *     copy     number varint, epoch varint, has_copy u8, is_caught_up u8, live varint, tombstones varint,
  *              and with the flag HAS_SIZES: bytes of a row varint
  *
- * The byte has_copy is 2 if the copy is outdated. The last copy may describe the closed keyspace (closure.h).
+ * The byte has_copy is 2 if the copy is outdated. With HAS_SIZES, the byte is_caught_up also has the bit IS_SERVED.
+ * The last copy may describe the closed keyspace (closure.h).
  */
 #include "store/sharding/survey.h"
 
@@ -24,6 +25,7 @@
 #define COPY_BYTES_MIN 6u
 
 enum { IS_FULL = 1, HAS_ROOM = 2, HAS_SIZES = 4, IS_DISK = 8 };
+enum { IS_CAUGHT_UP = 1, IS_SERVED = 2 };
 
 typedef struct cake__surveying {
     struct cake__surveying *next;
@@ -64,7 +66,7 @@ static void put_copy(cake__buf_t *out, unsigned flags, cake__copy_report_t copy)
     cake__put_varint(out, copy.number);
     cake__put_varint(out, copy.epoch);
     cake__put_u8(out, copy.has_copy ? 1 + copy.is_outdated : 0);
-    cake__put_u8(out, copy.is_caught_up);
+    cake__put_u8(out, (copy.is_caught_up ? IS_CAUGHT_UP : 0) | (copy.is_served ? IS_SERVED : 0));
     cake__put_varint(out, copy.live);
     cake__put_varint(out, copy.tombstones);
     if ((flags & HAS_SIZES) != 0)
@@ -101,7 +103,8 @@ static void put_report(cake_store_t *store, const cake__peer_t *reader, cake__bu
     for (size_t number = 0; number < sharding->shard_count; number++) {
         cake__store_shard_t *shard = sharding->shards[number];
         const bool has_copy = cake__shard_has_copy(shard) || hides_deleted_rows(shard);
-        if (shard->own == 0 && !has_copy)
+        const bool is_served = (flags & HAS_SIZES) != 0 && shard->index == 0 && shard->keyspace->is_served;
+        if (shard->own == 0 && !has_copy && !is_served)
             continue;
         const bool is_stored = shard->own != 0 && sharding->stored_version >= shard->layout.epoch;
         const bool is_moving = shard->layout.phase != CAKE__SHARD_STABLE;
@@ -110,6 +113,7 @@ static void put_report(cake_store_t *store, const cake__peer_t *reader, cake__bu
                                        .has_copy = has_copy,
                                        .is_outdated = shard->copy_state == CAKE__COPY_OUTDATED,
                                        .is_caught_up = is_moving && cake__shard_has_earlier_writes(shard),
+                                       .is_served = is_served,
                                        .epoch = is_stored ? shard->layout.epoch : 0,
                                        .live = cake_orswot_live(shard->held->set),
                                        .tombstones = cake_orswot_tombstones(shard->held->set),
@@ -143,7 +147,9 @@ static const cake__node_report_t *take_report(surveying_t *surveying, uint16_t n
         const uint8_t copy_kind = cake__get_u8(reader);
         copy->has_copy = copy_kind != 0;
         copy->is_outdated = copy_kind == 2;
-        copy->is_caught_up = cake__get_u8(reader) != 0;
+        const uint8_t state = cake__get_u8(reader);
+        copy->is_caught_up = (state & IS_CAUGHT_UP) != 0;
+        copy->is_served = (state & IS_SERVED) != 0;
         copy->live = cake__get_varint(reader);
         copy->tombstones = cake__get_varint(reader);
         report.records += copy->live + copy->tombstones;

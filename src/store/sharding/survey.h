@@ -10,7 +10,8 @@ typedef struct cake__copy_report {
     bool has_copy;
     bool is_outdated;  /* The copy belongs to an older lineage (lineage.h). */
     bool is_caught_up; /* The shard is moving, and the node has the writes of earlier epochs. */
-    uint64_t epoch;    /* The node is a member in this epoch, and has it on disk. The epoch is 0 otherwise. */
+    bool is_served; /* A Redis database of the node uses the keyspace. Every node reports that for the first shard. */
+    uint64_t epoch; /* The node is a member in this epoch, and has it on disk. The epoch is 0 otherwise. */
     uint64_t live;
     uint64_t tombstones;
     uint64_t row_bytes; /* An average record has this many bytes (sampling.h). The size is unknown if it is 0. */

@@ -17,7 +17,8 @@
 #define UNSENT_MAX       (64u << 10) /* Progress is dropped while the client has this many bytes left to read. */
 #define DATA_CENTERS_MAX 16u
 #define NEEDS_CONFIRM    "needs_confirm"
-#define TOO_MANY         "this node is already running too many operations; wait until one has ended, or use another node"
+
+#define TOO_MANY "this node is already running too many operations; wait until one has ended, or use another node"
 
 /* The request and the operation share this struct, and the last of them to end frees it. */
 typedef struct {
