@@ -322,6 +322,8 @@ static int keep_rows(cake__lmdb_lane_t *lane, MDB_txn *txn, void *arg)
 int cake__free_list_rebuild(cake__lmdb_lane_t *lane)
 {
     const cake__lmdb_change_t touch = {keep_rows, NULL};
+    if (!are_readers_current(lane)) /* A lane without commits clears dead readers nowhere else. */
+        cake__lmdb_clear_dead_readers(lane);
     if (!are_readers_current(lane))
         return CAKE_EBUSY;
     int err = cake__lmdb_write_change(lane, &touch, true);

@@ -254,6 +254,8 @@ typedef struct cake__lmdb_change {
 } cake__lmdb_change_t;
 
 int cake__lmdb_write_change(cake__lmdb_lane_t *lane, const cake__lmdb_change_t *change, bool may_use_reserve);
+/* Frees the reader slots of processes that have exited. */
+void cake__lmdb_clear_dead_readers(cake__lmdb_lane_t *lane);
 
 void cake__lmdb_readers_stop(cake__lmdb_lane_t *lane);     /* waits until nobody reads, and lets nobody begin */
 bool cake__lmdb_readers_try_stop(cake__lmdb_lane_t *lane); /* false: somebody reads; nothing changes */

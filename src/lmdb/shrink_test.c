@@ -6,6 +6,8 @@
 #include <stddef.h>
 #include <cmocka.h>
 
+#include <sys/wait.h>
+
 #include "lmdb/lmdb.h"
 #include "disk/shrink_test.h"
 
@@ -21,8 +23,34 @@ static cake__shrinker_t *shrinker_of(cake_storage_t *storage)
     return &cake__lmdb_of(storage)->lanes[0].shrinker;
 }
 
+/* The child exits during its read, like a copy that is killed. */
+static void leave_dead_reader(const char *path)
+{
+    int status = -1;
+    const pid_t child = fork();
+    if (child == 0) {
+        MDB_env *env;
+        MDB_txn *txn;
+        _exit(mdb_env_create(&env) != 0 || mdb_env_open(env, path, MDB_NOSUBDIR | MDB_RDONLY | MDB_NOTLS, 0) != 0 ||
+              mdb_txn_begin(env, NULL, MDB_RDONLY, &txn) != 0);
+    }
+    assert_int_equal(waitpid(child, &status, 0), child);
+    assert_int_equal(status, 0);
+}
+
+static void a_dead_reader_does_not_block_a_quiet_lane(void **state)
+{
+    shrink_fixture_t fixture;
+    shrink_fill(&fixture, *state, SHRINK_LARGE);
+    shrink_erase_half(&fixture);
+    leave_dead_reader(cake__lmdb_of(fixture.storage)->lanes[0].path);
+    shrink_finish(&fixture);
+}
+
 int main(void)
 {
     shrink_kind_t kind = {"lane-000.mdb", open_dir, shrinker_of, NULL};
-    return shrink_main(&kind);
+    const struct CMUnitTest tests[] = {cmocka_unit_test_prestate(a_dead_reader_does_not_block_a_quiet_lane, &kind)};
+    const int failures = shrink_main(&kind);
+    return failures + cmocka_run_group_tests(tests, NULL, NULL);
 }

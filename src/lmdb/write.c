@@ -143,10 +143,10 @@ static int write_metas(cake__lmdb_lane_t *lane, MDB_txn *txn, const cake_batch_t
 
 /* A process that was killed while it copied the file stays in the table of readers, and no page of since then would
  * be used again. */
-static void clear_dead_readers(cake__lmdb_lane_t *lane)
+void cake__lmdb_clear_dead_readers(cake__lmdb_lane_t *lane)
 {
     int dead = 0;
-    if (atomic_load(&lane->commits) % DEAD_READERS_EVERY == 0 && mdb_reader_check(lane->env, &dead) == 0 && dead > 0)
+    if (mdb_reader_check(lane->env, &dead) == 0 && dead > 0)
         cake__log(&lane->storage->log, CAKE_LOG_INFO, "%s: cleared %d stale readers left by processes that have exited",
                   lane->path, dead);
 }
@@ -171,7 +171,8 @@ static int attempt(cake__lmdb_lane_t *lane, const cake__lmdb_change_t *change)
 {
     MDB_txn *txn;
     int64_t next_name = lane->next_name;
-    clear_dead_readers(lane);
+    if (atomic_load(&lane->commits) % DEAD_READERS_EVERY == 0)
+        cake__lmdb_clear_dead_readers(lane);
     int code = cake__lmdb_env_make_sure(lane);
     if (code == 0)
         code = mdb_txn_begin(lane->env, NULL, 0, &txn);
