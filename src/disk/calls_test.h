@@ -78,8 +78,9 @@ static struct calls_disk {
     fault_t fault;
     bool is_watched, is_off, undoes_removals;
     unsigned removals;
-    bool has_cut;   /* FAULT_FULL: the first write has done half */
-    bool has_quota; /* what is full is not the disk, but the user's part of it */
+    bool has_cut;     /* FAULT_FULL: the first write has done half */
+    bool has_quota;   /* what is full is not the disk, but the user's part of it */
+    bool lacks_holes; /* The file system cannot punch holes. */
 } calls;
 
 /* ---- what was synced and what was not ---------------------------------------------------------------------------- */
@@ -483,6 +484,10 @@ int fallocate(int fd, int mode, off_t at, off_t len)
 {
     if (calls.is_watched && calls.fault == FAULT_FULL)
         return calls_fail(FAULT_ENOSPC);
+    if (calls.lacks_holes && (mode & FALLOC_FL_PUNCH_HOLE) != 0) {
+        errno = EOPNOTSUPP;
+        return -1;
+    }
     return (int)syscall(SYS_fallocate, fd, mode, at, len);
 }
 

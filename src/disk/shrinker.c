@@ -13,6 +13,7 @@
 #define FALL_SHARE      64u /* A further fall by this fraction of the file restarts the delay. */
 #define MEASURE_MS      1000u
 #define BUSY_MS         250u
+#define BUSY_WARN_MS    60000u
 #define RETRY_MS        30000u
 #define DELAY_MS_MIN    3000u
 #define DELAY_MS_MAX    600000u
@@ -50,7 +51,7 @@ static uint64_t consider_pass(cake__shrinker_t *shrinker, const cake__file_usage
 {
     if (freed_bytes(shrinker, usage) < cake__max_u64(usage->file_bytes / FREED_SHARE, FREED_BYTES_MIN)) {
         shrinker->low_bytes = 0;
-        return CAKE__SHRINKER_IDLE;
+        return usage->is_outdated ? MEASURE_MS : CAKE__SHRINKER_IDLE;
     }
     if (shrinker->low_bytes == 0 || usage->used_bytes + usage->file_bytes / FALL_SHARE < shrinker->low_bytes) {
         shrinker->low_bytes = cake__max_u64(usage->used_bytes, 1);
@@ -63,6 +64,8 @@ static uint64_t consider_pass(cake__shrinker_t *shrinker, const cake__file_usage
     shrinker->penalty_ms = penalty_ms;
     shrinker->before_bytes = shrinker->after_bytes = usage->file_bytes;
     shrinker->phase = CAKE__SHRINKER_FIRST_STEP;
+    cake__log(shrinker->log, CAKE_LOG_INFO, "shrinking %s, which occupies %" PRIu64 " MiB and uses %" PRIu64 " MiB",
+              shrinker->path, usage->file_bytes >> 20, usage->used_bytes >> 20);
     return 0;
 }
 
@@ -90,11 +93,37 @@ static int take_step(cake__shrinker_t *shrinker)
     return err;
 }
 
+/* Logs one warning for each long run of turns that have returned CAKE_EBUSY. */
+static void track_busy(cake__shrinker_t *shrinker, bool is_busy, uint64_t now_ms)
+{
+    if (!shrinker->is_busy) {
+        shrinker->busy_since_ms = now_ms;
+        shrinker->has_logged_busy = false;
+    }
+    shrinker->is_busy = is_busy;
+    if (!is_busy || shrinker->has_logged_busy || now_ms - shrinker->busy_since_ms < BUSY_WARN_MS)
+        return;
+    shrinker->has_logged_busy = true;
+    cake__log(shrinker->log, CAKE_LOG_WARN,
+              "cannot return the unused space of %s: a backup, a long read or another program has been using the file "
+              "for %u s; the work resumes when that use ends",
+              shrinker->path, BUSY_WARN_MS / 1000);
+}
+
+void cake__shrinker_note_unsupported(cake__shrinker_t *shrinker, const char *cause)
+{
+    if (!shrinker->has_logged_unsupported)
+        cake__log(shrinker->log, CAKE_LOG_WARN, "cannot return the unused space of %s: %s; new writes reuse that space",
+                  shrinker->path, cause);
+    shrinker->has_logged_unsupported = true;
+}
+
 uint64_t cake__shrinker_turn(cake__shrinker_t *shrinker, uint64_t now_ms)
 {
     cake__file_usage_t usage = {0};
     const bool is_stepping = shrinker->phase == CAKE__SHRINKER_FIRST_STEP || shrinker->phase == CAKE__SHRINKER_STEPPING;
     const int err = is_stepping ? take_step(shrinker) : shrinker->ops->measure(shrinker->lane, &usage);
+    track_busy(shrinker, err == CAKE_EBUSY, now_ms);
     if (err == CAKE_EBUSY)
         return is_stepping ? BUSY_MS : MEASURE_MS;
     if (err != 0) {

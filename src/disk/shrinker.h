@@ -22,9 +22,10 @@ typedef struct cake__file_usage {
     uint64_t file_bytes;    /* The file occupies this much of the disk. */
     uint64_t used_bytes;    /* A compact file would have about this size. */
     uint64_t working_bytes; /* Ordinary writes may leave this much of the file unused. */
+    bool is_outdated;       /* The numbers omit recent writes, so the shrinker measures again in a second. */
 } cake__file_usage_t;
 
-/* Both functions return CAKE_EBUSY if a reader is in their way, and are then called again. */
+/* Both functions return CAKE_EBUSY if a reader or another program is in their way, and are then called again. */
 typedef struct cake__shrinker_ops {
     int (*measure)(void *lane, cake__file_usage_t *usage);
     /* The backend sets *is_done after the last step. After any other error, the next step is a first step. */
@@ -59,6 +60,10 @@ typedef struct cake__shrinker {
     uint64_t leftover_bytes; /* The last pass could not return this much. */
     uint64_t finished_ms;    /* The last pass has ended at this time. */
     uint64_t penalty_ms;     /* Rule 3 has delayed the last pass by this long. */
+    uint64_t busy_since_ms;  /* If is_busy is set, every turn since this time has returned CAKE_EBUSY. */
+    bool is_busy;
+    bool has_logged_busy;
+    bool has_logged_unsupported;
 } cake__shrinker_t;
 
 void cake__shrinker_init(cake__shrinker_t *shrinker);
@@ -67,6 +72,8 @@ void cake__shrinker_start(cake__shrinker_t *shrinker, const cake__shrinker_ops_t
                           const cake_log_t *log);
 /* The writer calls this function after each batch, while it holds the lock. */
 void cake__shrinker_note_write(cake__shrinker_t *shrinker, uint64_t file_bytes);
+/* A step calls this function if the file cannot shrink at all. Only the first call is logged. */
+void cake__shrinker_note_unsupported(cake__shrinker_t *shrinker, const char *cause);
 /* Takes one measurement or one step, and returns the milliseconds until the next turn, or CAKE__SHRINKER_IDLE. The
  * thread calls this function. A test may call it instead, after cake__shrinker_stop. */
 uint64_t cake__shrinker_turn(cake__shrinker_t *shrinker, uint64_t now_ms);

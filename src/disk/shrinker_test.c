@@ -45,7 +45,7 @@ static void start(fixture_t *fixture)
 static uint64_t settle(fixture_t *fixture, uint64_t file_mib, uint64_t used_mib)
 {
     const uint64_t start_ms = fixture->now_ms;
-    fixture->usage = (cake__file_usage_t){file_mib * MIB, used_mib * MIB, 50 * MIB};
+    fixture->usage = (cake__file_usage_t){file_mib * MIB, used_mib * MIB, 50 * MIB, false};
     for (uint64_t ms; (ms = cake__shrinker_turn(&fixture->shrinker, fixture->now_ms)) != CAKE__SHRINKER_IDLE;)
         fixture->now_ms += ms;
     return (fixture->now_ms - start_ms) / 1000;
@@ -86,10 +86,34 @@ static void a_failed_pass_is_repeated(void **state)
     cake__shrinker_destroy(&fixture.shrinker);
 }
 
+static void count_line(void *arg, cake_log_level_t level, const char *text)
+{
+    ((unsigned *)arg)[level]++;
+}
+
+static void the_log_explains_a_file_that_does_not_shrink(void **state)
+{
+    unsigned lines[CAKE_LOG_ERROR + 1] = {0};
+    const cake_log_t log = {count_line, lines, CAKE_LOG_INFO};
+    fixture_t fixture;
+    start(&fixture);
+    fixture.shrinker.log = &log;
+    assert_int_equal(settle(&fixture, 100, 100), 0);
+    fixture.usage.used_bytes = 50 * MIB;
+    while (fixture.now_ms < 200000) {
+        assert_int_equal(lines[CAKE_LOG_WARN], fixture.now_ms > 64000);
+        fixture.step_err = CAKE_EBUSY;
+        fixture.now_ms += cake__shrinker_turn(&fixture.shrinker, fixture.now_ms);
+    }
+    assert_int_equal(lines[CAKE_LOG_INFO], 1);
+    cake__shrinker_destroy(&fixture.shrinker);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {cmocka_unit_test(small_gains_and_working_space_stay_in_the_file),
                                        cmocka_unit_test(a_file_that_regrows_waits_longer),
-                                       cmocka_unit_test(a_failed_pass_is_repeated)};
+                                       cmocka_unit_test(a_failed_pass_is_repeated),
+                                       cmocka_unit_test(the_log_explains_a_file_that_does_not_shrink)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

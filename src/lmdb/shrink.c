@@ -65,7 +65,7 @@ static int measure(void *arg, cake__file_usage_t *usage)
     mdb_txn_abort(txn);
     const uint64_t used_bytes = space.held_bytes - space.reusable_bytes;
     *usage = (cake__file_usage_t){space.held_bytes, used_bytes,
-                                  cake__min_u64(WORKING_COPIES * used_bytes, WORKING_BYTES_MAX)};
+                                  cake__min_u64(WORKING_COPIES * used_bytes, WORKING_BYTES_MAX), false};
     return err;
 }
 
@@ -270,8 +270,11 @@ static int take_step(void *arg, bool is_first, bool *is_done)
     if (shrink->position.table == CAKE__TABLES ||
         (!shrink->is_sorted && !cake__free_list_begins_below(lane, shrink->position.limit, STEP_MOVES))) {
         const int err = rebuild(lane, is_done);
-        *is_done |= err == CAKE_EVERSION; /* A file with an unknown layout keeps its size. */
-        return err == CAKE_EVERSION ? 0 : err;
+        if (err != CAKE_EVERSION)
+            return err;
+        cake__shrinker_note_unsupported(&lane->shrinker, "LMDB uses an unknown page layout on this machine");
+        *is_done = true;
+        return 0;
     }
     shrink->is_sorted = false;
     const int err = cake__lmdb_write_change(lane, &(cake__lmdb_change_t){move_pages, &walk}, true);

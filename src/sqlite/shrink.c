@@ -21,6 +21,9 @@
 #define REPACK_SHARE       10u     /* Repacking must free this fraction of the used pages. */
 #define SAMPLES            128u
 #define DEPTH_MAX          20u
+#define REMOVED_ROWS_MIN   1024u /* Fewer removed rows leave too little slack for a pass. */
+#define REMOVED_SHARE      64u   /* The removal of this fraction of the rows requires a new estimate. */
+#define OUTDATED_MAX       30u   /* After any removal, an estimate serves this many measurements, a second apart. */
 
 /* These numbers are from SQLite's "Database File Format". */
 #define PAGE_INTERIOR   5u
@@ -32,6 +35,35 @@
 #define INTERIOR_HEADER 12u
 
 /* ---- Measuring --------------------------------------------------------------------------------------------------- */
+
+/* The checkpoint cannot run inside a transaction, so the version reveals a commit between it and the lock. */
+int cake__sqlite_lock_file(cake__sqlite_lane_t *lane, int64_t *data_version)
+{
+    int64_t earlier_version = 0;
+    int err = cake__sqlite_number(lane->db, "PRAGMA data_version", &earlier_version);
+    if (err == 0)
+        err = cake__sqlite_checkpoint(lane, SQLITE_CHECKPOINT_PASSIVE);
+    if (err != 0)
+        return err;
+    sqlite3_busy_timeout(lane->db, 0);
+    err = cake__sqlite_err(lane->db, sqlite3_exec(lane->db, "BEGIN IMMEDIATE", NULL, NULL, NULL));
+    sqlite3_busy_timeout(lane->db, CAKE__SQLITE_BUSY_MS);
+    if (err == 0)
+        err = cake__sqlite_number(lane->db, "PRAGMA data_version", data_version);
+    if (err == 0 && *data_version != earlier_version)
+        err = CAKE_EBUSY;
+    if (err != 0)
+        cake__sqlite_unlock_file(lane);
+    return err;
+}
+
+/* The writer's prepared statement needs no memory, so a shortage cannot leave the transaction open. */
+void cake__sqlite_unlock_file(cake__sqlite_lane_t *lane)
+{
+    if (sqlite3_get_autocommit(lane->db) == 0)
+        (void)sqlite3_step(lane->statements[CAKE__WRITE_ROLLBACK]);
+    sqlite3_reset(lane->statements[CAKE__WRITE_ROLLBACK]);
+}
 
 int cake__sqlite_read_page(cake__sqlite_lane_t *lane, uint64_t number, uint8_t *page)
 {
@@ -56,9 +88,14 @@ static uint64_t leaf_slack(const uint8_t *page, uint64_t page_bytes)
     return unused - unused % ((room - unused) / cells);
 }
 
+typedef struct estimate {
+    double slack_bytes;
+    double rows;
+} estimate_t;
+
 /* Descends to the leaf at `position`, between 0 and 1. The product of the fan-outs on the way estimates the number of
  * leaves (Knuth, "Estimating the efficiency of backtrack programs", 1975). */
-static int sample_slack(cake__sqlite_lane_t *lane, uint64_t number, double position, uint8_t *page, double *bytes)
+static int sample_slack(cake__sqlite_lane_t *lane, uint64_t number, double position, uint8_t *page, estimate_t *sum)
 {
     const uint64_t page_bytes = (uint64_t)lane->page_bytes;
     double leaves = 1;
@@ -66,11 +103,12 @@ static int sample_slack(cake__sqlite_lane_t *lane, uint64_t number, double posit
         const int err = cake__sqlite_read_page(lane, number, page);
         if (err != 0)
             return err;
+        const uint64_t cells = cake__load_be(page + CELLS_AT, 2);
         if (page[0] == PAGE_LEAF) {
-            *bytes += leaves * (double)leaf_slack(page, page_bytes) / SAMPLES;
+            sum->slack_bytes += leaves * (double)leaf_slack(page, page_bytes) / SAMPLES;
+            sum->rows += leaves * (double)cells / SAMPLES;
             return 0;
         }
-        const uint64_t cells = cake__load_be(page + CELLS_AT, 2);
         if (page[0] != PAGE_INTERIOR || INTERIOR_HEADER + 2 * cells > page_bytes)
             break;
         leaves *= (double)(cells + 1);
@@ -85,32 +123,52 @@ static int sample_slack(cake__sqlite_lane_t *lane, uint64_t number, double posit
     return CAKE_ECORRUPT;
 }
 
-/* The samples are read from the database file, which is current only after a complete checkpoint. */
-static int estimate_slack(cake__sqlite_lane_t *lane)
+static int sample_table(cake__sqlite_lane_t *lane, estimate_t *sum)
 {
     int64_t root = 0;
-    double bytes = 0;
-    if (!cake__sqlite_checkpoint(lane, SQLITE_CHECKPOINT_PASSIVE))
-        return CAKE_EBUSY;
     uint8_t *page = sqlite3_malloc64((sqlite3_uint64)lane->page_bytes);
     if (page == NULL)
         return CAKE_ENOMEM;
     int err = cake__sqlite_number(lane->db, "SELECT rootpage FROM sqlite_schema WHERE name = 'documents'", &root);
     for (unsigned i = 0; i < SAMPLES && err == 0; i++)
-        err = sample_slack(lane, (uint64_t)root, (i + 0.5) / SAMPLES, page, &bytes);
+        err = sample_slack(lane, (uint64_t)root, (i + 0.5) / SAMPLES, page, sum);
     sqlite3_free(page);
-    if (err == 0) {
-        lane->shrink.slack_bytes = bytes < (double)INT64_MAX ? (uint64_t)bytes : 0;
-        lane->shrink.is_slack_known = true;
-    }
     return err;
+}
+
+/* The samples are read from the database file, which is current only after a complete checkpoint. */
+static int estimate_slack(cake__sqlite_lane_t *lane)
+{
+    cake__sqlite_shrink_t *shrink = &lane->shrink;
+    estimate_t sum = {0};
+    int64_t data_version = 0;
+    int err = cake__sqlite_lock_file(lane, &data_version);
+    if (err != 0)
+        return err;
+    err = sample_table(lane, &sum);
+    cake__sqlite_unlock_file(lane);
+    if (err != 0)
+        return err;
+    shrink->slack_bytes = sum.slack_bytes < (double)INT64_MAX ? (uint64_t)sum.slack_bytes : 0;
+    shrink->rows = sum.rows < (double)INT64_MAX ? (uint64_t)sum.rows : 0;
+    shrink->removed_rows = 0;
+    shrink->outdated_measurements = 0;
+    shrink->is_slack_known = true;
+    return 0;
+}
+
+/* An estimate costs a checkpoint, so steady deletes must not cause one in every measurement. */
+static bool is_estimate_due(const cake__sqlite_shrink_t *shrink)
+{
+    return !shrink->is_slack_known || shrink->outdated_measurements >= OUTDATED_MAX ||
+           shrink->removed_rows >= cake__max_u64(shrink->rows / REMOVED_SHARE, REMOVED_ROWS_MIN);
 }
 
 static int measure(void *arg, cake__file_usage_t *usage)
 {
     cake__sqlite_lane_t *lane = arg;
     cake__space_t space;
-    int err = lane->shrink.is_slack_known ? 0 : estimate_slack(lane);
+    int err = is_estimate_due(&lane->shrink) ? estimate_slack(lane) : 0;
     if (err == 0)
         err = cake__sqlite_measure_file(lane, lane->db, &space);
     if (err != 0)
@@ -118,7 +176,9 @@ static int measure(void *arg, cake__file_usage_t *usage)
     const uint64_t page_bytes = space.held_bytes - space.reusable_bytes;
     const uint64_t slack_bytes = cake__min_u64(lane->shrink.slack_bytes, page_bytes);
     lane->shrink.is_sparse = slack_bytes >= page_bytes / REPACK_SHARE;
-    *usage = (cake__file_usage_t){space.held_bytes, page_bytes - slack_bytes, slack_bytes};
+    *usage =
+        (cake__file_usage_t){space.held_bytes, page_bytes - slack_bytes, slack_bytes, lane->shrink.removed_rows > 0};
+    lane->shrink.outdated_measurements += usage->is_outdated;
     return 0;
 }
 
@@ -191,13 +251,24 @@ static int repack_rows(cake__sqlite_lane_t *lane, void *arg)
     return err;
 }
 
+/* While a reader keeps the log from starting over, every step would lengthen the log, until the disk is full. */
+static int write_step(cake__sqlite_lane_t *lane, const cake__sqlite_change_t *change)
+{
+    const bool is_log_full = lane->wal_pages >= lane->storage->checkpoint_pages || cake__sqlite_log_crowds_disk(lane);
+    const int err = is_log_full ? cake__sqlite_checkpoint(lane, SQLITE_CHECKPOINT_PASSIVE) : 0;
+    return err != 0 ? err : cake__sqlite_write_change(lane, change);
+}
+
+/* The first step may need the space that the pass has released, which only a checkpoint returns. */
 static int repack(cake__sqlite_lane_t *lane)
 {
     step_t step = {0};
-    const int err = cake__sqlite_write_change(lane, &(cake__sqlite_change_t){repack_rows, &step, false});
-    lane->shrink.is_slack_known = false;
+    int err = lane->shrink.next_rowid == 0 ? cake__sqlite_checkpoint(lane, SQLITE_CHECKPOINT_PASSIVE) : 0;
+    if (err == 0)
+        err = write_step(lane, &(cake__sqlite_change_t){repack_rows, &step, false});
     if (err != 0)
         return err;
+    lane->shrink.is_slack_known = false;
     lane->shrink.next_rowid = step.next_rowid;
     lane->shrink.is_repacking = !step.is_last;
     return 0;
@@ -208,9 +279,20 @@ static int release(cake__sqlite_lane_t *lane, bool *is_last)
     step_t step = {0};
     if (!lane->has_auto_vacuum)
         return cake__sqlite_holes_punch(lane, is_last);
-    const int err = cake__sqlite_write_change(lane, &(cake__sqlite_change_t){vacuum_pages, &step, true});
+    const int err = write_step(lane, &(cake__sqlite_change_t){vacuum_pages, &step, true});
     *is_last = step.is_last;
     return err;
+}
+
+/* A complete checkpoint truncates the database. The log is truncated too, unless a reader is using it. */
+static int truncate_files(cake__sqlite_lane_t *lane, bool *is_done)
+{
+    int err = cake__sqlite_checkpoint(lane, SQLITE_CHECKPOINT_PASSIVE);
+    if (err != 0)
+        return err;
+    err = cake__sqlite_checkpoint(lane, SQLITE_CHECKPOINT_TRUNCATE);
+    *is_done = err == 0 || err == CAKE_EBUSY;
+    return *is_done ? 0 : err;
 }
 
 static int take_step(void *arg, bool is_first, bool *is_done)
@@ -220,28 +302,25 @@ static int take_step(void *arg, bool is_first, bool *is_done)
     bool is_last = false;
     if (is_first) {
         shrink->is_repacking = shrink->is_released = false;
-        lane->holes.punched_pages = 0;
+        cake__sqlite_holes_end_walk(lane);
     }
     if (shrink->is_repacking)
         return repack(lane);
-    if (shrink->is_released) { /* A complete checkpoint truncates the database. The log is truncated if possible. */
-        *is_done = cake__sqlite_checkpoint(lane, SQLITE_CHECKPOINT_PASSIVE);
-        if (*is_done)
-            (void)cake__sqlite_checkpoint(lane, SQLITE_CHECKPOINT_TRUNCATE);
-        return *is_done ? 0 : CAKE_EBUSY;
-    }
-    const int err = release(lane, &is_last);
+    if (shrink->is_released)
+        return truncate_files(lane, is_done);
+    int err = release(lane, &is_last);
     if (err != 0 || !is_last)
         return err;
-    shrink->is_released = !shrink->is_sparse;
+    shrink->is_released = !shrink->is_sparse || (!lane->has_auto_vacuum && !cake__sqlite_holes_are_available(lane));
     if (shrink->is_released)
         return 0;
-    (void)cake__sqlite_checkpoint(lane, SQLITE_CHECKPOINT_PASSIVE); /* Repacking may need the released space. */
+    err = cake__sqlite_number(lane->db, "SELECT max(rowid) FROM documents", &shrink->last_rowid);
+    if (err != 0)
+        return err;
     shrink->is_sparse = false;
     shrink->is_repacking = true;
     shrink->next_rowid = 0;
-    lane->holes.punched_pages = 0;
-    return cake__sqlite_number(lane->db, "SELECT max(rowid) FROM documents", &shrink->last_rowid);
+    return 0;
 }
 
 const cake__shrinker_ops_t cake__sqlite_shrinker_ops = {measure, take_step};

@@ -105,9 +105,12 @@ typedef struct cake__sqlite_count {
 
 /* This is the state of shrink.c. */
 typedef struct cake__sqlite_shrink {
-    uint64_t slack_bytes; /* Repacking the rows would free about this much. */
-    bool is_slack_known;  /* No row has been deleted or moved since that estimate. */
-    bool is_sparse;       /* The pass has yet to repack the rows. */
+    uint64_t slack_bytes;           /* Repacking the rows would free about this much. */
+    uint64_t rows;                  /* The table had about this many rows at that estimate. */
+    uint64_t removed_rows;          /* This many erases and tombstones have been written since that estimate. */
+    unsigned outdated_measurements; /* This many measurements have used the estimate despite removed rows. */
+    bool is_slack_known;            /* An estimate exists, and no row has been moved since. */
+    bool is_sparse;                 /* The pass has yet to repack the rows. */
     bool is_repacking;
     bool is_released;   /* The pass only lacks its last checkpoint. */
     int64_t next_rowid; /* Repacking continues at this row. */
@@ -119,7 +122,13 @@ typedef struct cake__sqlite_holes {
     int fd;          /* This is SQLite's descriptor of the database, or -1 if the file gets no holes. */
     uint8_t *bitmap; /* A set bit means that the page may be a hole. */
     size_t bitmap_bytes;
-    uint64_t punched_pages; /* The pass has handled this many pages at the tail of the free list. */
+    bool is_unsupported; /* The file system cannot punch holes. */
+    /* The other members describe a walk through the free list as it was when the walk began. */
+    uint8_t *written; /* A set bit means that the page has entered the log since then. NULL means that no walk runs. */
+    uint64_t pages;   /* The database had this many pages. */
+    uint64_t next_trunk;
+    uint64_t left_pages;  /* The list had this many pages from next_trunk on. */
+    int64_t data_version; /* SQLite changes this number when another program commits. */
 } cake__sqlite_holes_t;
 
 typedef struct cake__sqlite_lane {
@@ -210,14 +219,22 @@ bool cake__sqlite_log_crowds_disk(const cake__sqlite_lane_t *lane);
 /* ---- shrink.c, holes.c ------------------------------------------------------------------------------------------- */
 
 extern const cake__shrinker_ops_t cake__sqlite_shrinker_ops;
+/* Merges the whole log and takes SQLite's write lock, so that the database file is current and stays unchanged. Returns
+ * CAKE_EBUSY if a reader or another program prevents that. After success, call cake__sqlite_unlock_file. */
+int cake__sqlite_lock_file(cake__sqlite_lane_t *lane, int64_t *data_version);
+void cake__sqlite_unlock_file(cake__sqlite_lane_t *lane);
 /* Reads a page from the database file, and ignores the log. */
 int cake__sqlite_read_page(cake__sqlite_lane_t *lane, uint64_t number, uint8_t *page);
 
 int cake__sqlite_holes_open(cake__sqlite_lane_t *lane);
 void cake__sqlite_holes_close(cake__sqlite_lane_t *lane);
-/* Turns some more free pages into holes. Returns CAKE_EBUSY if a reader has an old snapshot. */
+bool cake__sqlite_holes_are_available(const cake__sqlite_lane_t *lane);
+/* The next call of cake__sqlite_holes_punch begins at the head of the free list. */
+void cake__sqlite_holes_end_walk(cake__sqlite_lane_t *lane);
+/* Turns the leaves of one more trunk into holes. Returns CAKE_EBUSY like cake__sqlite_lock_file. */
 int cake__sqlite_holes_punch(cake__sqlite_lane_t *lane, bool *is_last);
-/* Allocates the disk block of a page that may be a hole. Returns SQLITE_OK or SQLITE_FULL. */
+/* The log calls this function before it receives a page. The function allocates the disk block of a page that may be a
+ * hole, and returns SQLITE_OK or SQLITE_FULL. */
 int cake__sqlite_holes_fill(cake__sqlite_lane_t *lane, uint64_t page);
 
 /* ---- schema.c ---------------------------------------------------------------------------------------------------- */
@@ -266,8 +283,8 @@ typedef struct cake__sqlite_change {
 } cake__sqlite_change_t;
 
 int cake__sqlite_write_change(cake__sqlite_lane_t *lane, const cake__sqlite_change_t *change);
-/* Returns whether the database file now has the whole log. */
-bool cake__sqlite_checkpoint(cake__sqlite_lane_t *lane, int mode);
+/* Returns 0 if the database file now has the whole log, CAKE_EBUSY if a reader or a lock prevents that, or an error. */
+int cake__sqlite_checkpoint(cake__sqlite_lane_t *lane, int mode);
 
 /* ---- log.c ------------------------------------------------------------------------------------------------------- */
 int cake__sqlite_log_open(cake__sqlite_lane_t *lane); /* the log's file has to be open already, and to stay open */

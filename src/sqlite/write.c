@@ -105,7 +105,7 @@ static int write_rows(cake__sqlite_lane_t *lane, const cake_batch_t *batch)
         if (number != lane->number)
             return CAKE_EINVAL;
         int err = 0;
-        lane->shrink.is_slack_known &= write->kind == CAKE_WRITE_PUT;
+        lane->shrink.removed_rows += write->kind != CAKE_WRITE_PUT;
         if (write->kind == CAKE_WRITE_ERASE) {
             err = name == NULL ? 0 : erase(lane, name->number, &write->id);
         } else {
@@ -138,9 +138,8 @@ static int write_metas(cake__sqlite_lane_t *lane, const cake_batch_t *batch)
     return 0;
 }
 
-/* Merges the log. If that fails nothing is lost: the log still has it all. True: all of it was merged, and the log
- * starts over. */
-bool cake__sqlite_checkpoint(cake__sqlite_lane_t *lane, int mode)
+/* If a checkpoint fails, nothing is lost, because the log still has all pages. */
+int cake__sqlite_checkpoint(cake__sqlite_lane_t *lane, int mode)
 {
     int pages = 0, merged = 0;
     cake__sqlite_readers_let_go(lane);
@@ -154,13 +153,17 @@ bool cake__sqlite_checkpoint(cake__sqlite_lane_t *lane, int mode)
     lane->log.room_bytes = 0;
     if (is_finished && mode == SQLITE_CHECKPOINT_TRUNCATE)
         lane->wal_pages = 0;
-    lane->checkpoint_at = is_finished ? lane->storage->checkpoint_pages : lane->wal_pages + CHECKPOINT_RETRY;
-    if (code != SQLITE_OK && code != SQLITE_BUSY) {
-        cake__log(&lane->storage->log, CAKE_LOG_WARN, "%s: checkpoint failed: %s", lane->path,
-                  sqlite3_errmsg(lane->db));
-        cake__sqlite_log_unmerge(lane);
-    }
-    return is_finished;
+    /* The shrinker's frequent attempts must not postpone an attempt of the writer that is not yet due. */
+    if (is_finished)
+        lane->checkpoint_at = lane->storage->checkpoint_pages;
+    else if (lane->checkpoint_at <= lane->wal_pages || lane->checkpoint_at > lane->wal_pages + CHECKPOINT_RETRY)
+        lane->checkpoint_at = lane->wal_pages + CHECKPOINT_RETRY;
+    if (code == SQLITE_OK || code == SQLITE_BUSY)
+        return is_finished ? 0 : CAKE_EBUSY;
+    const int err = cake__sqlite_err(lane->db, code);
+    cake__log(&lane->storage->log, CAKE_LOG_WARN, "%s: checkpoint failed: %s", lane->path, sqlite3_errmsg(lane->db));
+    cake__sqlite_log_unmerge(lane);
+    return err;
 }
 
 static int usual_mode(const cake__sqlite_lane_t *lane)
@@ -174,7 +177,7 @@ static bool leaves_room(cake__sqlite_lane_t *lane)
 {
     return cake__reserve_hold(&lane->reserve) ||
            (cake__sqlite_log_bytes(lane) >= 2 * CAKE__RESERVE_BYTES &&
-            cake__sqlite_checkpoint(lane, SQLITE_CHECKPOINT_TRUNCATE) && cake__reserve_hold(&lane->reserve));
+            cake__sqlite_checkpoint(lane, SQLITE_CHECKPOINT_TRUNCATE) == 0 && cake__reserve_hold(&lane->reserve));
 }
 
 static int note_wal_pages(void *arg, sqlite3 *db, const char *name, int pages)
@@ -252,7 +255,7 @@ int cake__sqlite_write_change(cake__sqlite_lane_t *lane, const cake__sqlite_chan
     if (!change->only_removes && !leaves_room(lane))
         return CAKE_ENOSPC;
     int err = commit_change(lane, change);
-    if (err == CAKE_ENOSPC && cake__sqlite_checkpoint(lane, usual_mode(lane)))
+    if (err == CAKE_ENOSPC && cake__sqlite_checkpoint(lane, usual_mode(lane)) == 0)
         err = commit_change(lane, change);
     if (err == CAKE_ENOSPC && change->only_removes && cake__reserve_give_up(&lane->reserve))
         err = commit_change(lane, change);
