@@ -7,6 +7,7 @@ import os
 import queue
 import threading
 import traceback
+from time import monotonic
 from typing import Any
 
 from . import _c, errors
@@ -18,6 +19,7 @@ from ._waiting import Deliver, briefly, delivery, start_thread
 _LOG_LEVELS = (logging.DEBUG, logging.INFO, logging.WARNING, logging.ERROR)
 _LOG_LINES = 1024  # that wait for handlers; more are dropped
 _LOG_PATIENCE = 5  # seconds that closing waits for them: its caller may be inside one
+_REPEAT_PAUSE = 60  # A recurring exception of the backend is logged again after this many seconds.
 _RELEASE_PATIENCE = 5  # Closing waits this many seconds for the release of a lock whose wait was canceled.
 # These blocking reads fail with these errors only if a shard has failed, and the store keeps the message that names it.
 _READS = ("store_get", "store_scan", "map_", "set_", "sorted_", "list_")
@@ -46,7 +48,8 @@ class Runtime:
         self.backend: Adapter | None = None
         self.abandoned_holds: set[threading.Thread] = set()  # These threads may have to release a lock.
         self._id = node_id
-        self._logged_failure = ""
+        self._logged_failure, self._logged_at = "", 0.0
+        self._repeats = 0  # The logged exception has recurred this many times without being logged.
         self._types: dict[tuple[bytes, int], Any] = {}
         self._courier = threading.Thread(target=self._carry, name=f"datacake-{node_id}", daemon=True)
         # Handlers have a thread of their own: who waits for the courier may have the lock of one.
@@ -79,7 +82,7 @@ class Runtime:
         return ffi.new("gate_t *", {"outer": self.gate, "process": self.gate.process})
 
     def call(self, function: str, *arguments: Any, about: str = "") -> int:
-        self._check_outside_backend()
+        self.check_outside_backend()
         result = through(self.gate, function, *arguments)
         if result in _SHARD_ERRORS and function.startswith(_READS):
             message = ffi.new("char[]", lib.CAKE_STORE_MESSAGE_MAX)
@@ -94,20 +97,26 @@ class Runtime:
         return error if self.backend is None or function.startswith(_OUTSIDE_STORE) else self.backend.explain(error)
 
     def log_backend_failure(self, error: BaseException) -> None:
-        """Log a repeated exception only once. The mailbox keeps the worker lane from waiting for a log handler."""
-        if (description := describe(error)) != self._logged_failure:
-            self._logged_failure = description
-            text = "the storage backend has raised an exception\n" + "".join(traceback.format_exception(error)).rstrip()
-            lib.on_log(self.mailbox, _LOG_LEVELS.index(logging.ERROR), text.encode(errors="backslashreplace"))
+        """Log a recurring exception once a minute. The mailbox keeps the worker lane from waiting for a log handler."""
+        description, now = describe(error), monotonic()
+        if description == self._logged_failure and now - self._logged_at < _REPEAT_PAUSE:
+            self._repeats += 1
+            return
+        text = "the storage backend has raised an exception"
+        if self._repeats:
+            text += f"; the exception that was logged last has occurred {self._repeats} more times"
+        self._logged_failure, self._logged_at, self._repeats = description, now, 0
+        text += "\n" + "".join(traceback.format_exception(error)).rstrip()
+        lib.on_log(self.mailbox, _LOG_LEVELS.index(logging.ERROR), text.encode(errors="backslashreplace"))
 
     def check_may_wait(self) -> None:
         if not self.is_open:
             _c.check(lib.CAKE_ECLOSED)
         if threading.current_thread() is self._courier:
             raise errors.Error("a finalizer that runs on the node's thread cannot wait for that node")
-        self._check_outside_backend()
+        self.check_outside_backend()
 
-    def _check_outside_backend(self) -> None:
+    def check_outside_backend(self) -> None:
         if self.backend is not None and self.backend.thread == threading.get_ident():
             raise errors.Error("a storage backend cannot call its own node")
 

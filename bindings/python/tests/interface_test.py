@@ -244,6 +244,19 @@ class OnThreeNodes(unittest.TestCase):
         self.assertEqual((waiter.acquire(cancel=cancel), waiter.holder()), (False, None))
         self.assertRaises(TypeError, waiter.acquire, cancel=True)
 
+    def test_a_cancellation_reaches_the_call_that_waits_for_a_lock(self):
+        cancel, through, results = threading.Event(), datacake._runtime.through, []
+
+        def wait_long(gate, function, registers, name, options, lock):
+            options.wait_ms = PATIENCE * 1000
+            cancel.set()
+            results.append(through(gate, function, registers, name, options, lock))
+            return results[0]
+
+        with nodes[0].lock("long wait"), mock.patch("datacake.aio._registers.through", wait_long):
+            self.assertFalse(nodes[1].lock("long wait").acquire(PATIENCE, cancel=cancel))
+            self.assertEqual(results, [datacake._c.lib.CAKE_ECANCELED])
+
     def test_a_node_that_closes_after_ctrl_c_releases_a_lock_that_came_too_late(self):
         async def interrupt(order):
             await datacake._waiting.delivery(order)

@@ -154,7 +154,9 @@ class Operations(WithDirectory):
                      lambda: node.set_replicas(1, group="x" * 1000), lambda: node.forget(65537, drain=True),
                      lambda: node.recover(keep=-1), lambda: node.backup(self.root), lambda: Node(2, replace_after=0)):
             self.assertRaises(datacake.InvalidError, call)
-        for call in lambda: node.recover(confirm="no"), lambda: node.wait(progress=1), lambda: node.wait(timeout="1"):
+        for call in (lambda: node.recover(confirm="no"), lambda: node.wait(progress=1), lambda: node.wait(timeout="1"),
+                     lambda: node.copy_keyspace("a", "b", confirm="no"),
+                     lambda: node.alter_keyspace("a", replicas=1, confirm="no")):
             self.assertRaises(TypeError, call)
 
 

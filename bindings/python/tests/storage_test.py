@@ -182,6 +182,24 @@ class InNodes(unittest.TestCase):
         words["d"] = "4"
         self.assertEqual((words["a"], words["d"], "c" in words), ("1", "4", False))
 
+    def test_a_backend_cannot_close_its_node(self):
+        backend = DictBackend()
+        node = self.start(backend)
+        words = node.keyspace("words", TEXT, level=Level.NONE)
+        with mock.patch.object(backend, "enter", lambda error: node.close()):
+            self.assertRaisesRegex(datacake.StorageError, "cannot call its own node", words.put, "a", "1")
+        self.assertFalse(node.closed)
+
+    def test_a_recurring_exception_is_logged_again_with_a_count(self):
+        backend = DictBackend()
+        with self.assertLogs("datacake", "ERROR") as logs, contextlib.closing(self.start(backend)) as node:
+            for now in 0, 1, 59, 60, 61:
+                with mock.patch("datacake._runtime.monotonic", return_value=now):
+                    node._aio._runtime.log_backend_failure(ValueError("no luck"))
+        first, second = logs.output
+        self.assertNotIn("more times", first)
+        self.assertIn("2 more times", second)
+
     def test_a_failed_start_closes_the_backend(self):
         backend = DictBackend()
         self.assertRaises(datacake.InvalidError, Node, 1, "nowhere", storage=backend)

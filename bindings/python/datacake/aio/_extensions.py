@@ -111,6 +111,7 @@ class Extensions:
         """Stop the extensions in reverse order, and then close the node, even if the caller is interrupted."""
         if self in _closing.get():
             return  # A stop method or a signal handler has called close() again. The outer call closes the node.
+        self._runtime.check_outside_backend()  # Closing waits for the method of the backend.
         token = _closing.set((*_closing.get(), self))
         try:
             if self._runtime.is_open:  # A forked child must not stop the extensions of its parent.

@@ -306,7 +306,7 @@ class Node:
         :raises ConfirmationRequiredError: Shards of the keyspace are moving.
         """
         await operate_with_counts(self._runtime, name, replicas, timeout, progress,
-                                  action=lib.CAKE_CLUSTER_ALTER_KEYSPACE, confirm=bool(confirm))
+                                  action=lib.CAKE_CLUSTER_ALTER_KEYSPACE, confirm=_c.flag("confirm", confirm))
 
     async def delete_keyspace(self, name: str, *, timeout: Duration | None = 300,
                               progress: Progress | None = None) -> None:

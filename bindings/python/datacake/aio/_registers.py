@@ -13,6 +13,7 @@ from .._waiting import Deadline, Deliver, delivery, start_thread
 
 T = TypeVar("T")
 _UPDATE_TRIES = 1000
+_CANCEL_POLL = 0.1  # The event that cancels the wait for a lock is checked at this interval, in seconds.
 _log = logging.getLogger("datacake")
 
 
@@ -158,6 +159,13 @@ class _Hold(threading.Thread):
         if self.is_alive():
             holds.add(self)
 
+    def relay_cancel(self, cancel: threading.Event, is_answered: threading.Event) -> None:
+        """Pass the event on to the flag that C polls, because this hold's own thread is blocked inside C."""
+        while not is_answered.wait(_CANCEL_POLL):
+            if cancel.is_set():
+                lib.cancellation_request(self._is_abandoned)
+                return
+
     def run(self) -> None:
         if err := self._await_turn():
             return self._taken(err)
@@ -239,10 +247,14 @@ class Lock:
             raise TypeError(f"cancel must be a threading.Event, not {cancel!r}")
         self._runtime.check_may_wait()
         deadline, holds = Deadline(self._timeout if timeout is None else timeout), []
+        is_answered = threading.Event()
 
         def order(taken: Deliver) -> None:
             holds.append(_Hold(self, deadline, cancel, taken))
             start_thread(holds[0])
+            if cancel is not None:
+                start_thread(threading.Thread(target=holds[0].relay_cancel, args=(cancel, is_answered),
+                                              name="datacake-lock-cancel", daemon=True))
 
         try:
             err = await delivery(order)
@@ -254,6 +266,7 @@ class Lock:
         finally:
             for abandoned in holds:
                 abandoned.abandon()
+            is_answered.set()
 
     async def release(self) -> None:
         """Release the lock. If this call fails, the lock becomes free when its lease expires.
