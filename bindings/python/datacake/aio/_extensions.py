@@ -125,8 +125,8 @@ class Extensions:
         if all(running.is_blocking for running in self._running.copy().values()):
             block(self.close_node())
         elif self._runtime.is_open:
-            _logger.warning("cannot stop the asyncio extensions %s at interpreter exit; close the node before its event "
-                         "loop finishes", ", ".join(self.by_name()))
+            _logger.warning("cannot stop the asyncio extensions %s at interpreter exit; close the node before its "
+                            "event loop finishes", ", ".join(self.by_name()))
 
     async def _stop_all(self) -> None:
         if not self._close_began.acquire(blocking=False):
