@@ -7,13 +7,14 @@ import random
 import re
 import subprocess
 import tempfile
+import time
 from typing import NamedTuple
 
 from common import output_of
 from sharded_systems import key_of
 from support.cluster import Cluster, Node
 from support.keyspaces import create_sharded, is_settled
-from support.servers import PATIENCE_S, Server, free_port, poll, wait_for
+from support.servers import PATIENCE_S, Server, cpu_time_s, free_port, poll, wait_for
 from systems import LONG_S, ROOT, System
 
 KEYSPACE = "bench"
@@ -75,13 +76,17 @@ class Keyspace(Replicated):
         self.cluster = stack.enter_context(Cluster(program, parent=directory))
         self.servers = self.nodes = self.cluster.of(count)
         self.shards, self.keys, self.concurrency = shards, keys, concurrency
-        if shards:
-            create_sharded(self.nodes[0].run, KEYSPACE, shards, REPLICAS)
+        self.add_keyspace(KEYSPACE)
+
+    def add_keyspace(self, name: str) -> None:
+        """Creates a keyspace with the shards and the keys of this system."""
+        if self.shards:
+            create_sharded(self.nodes[0].run, name, self.shards, REPLICAS)
             self.wait_for_balance()
-        for first in range(0, keys, 5000):
+        for first in range(0, self.keys, 5000):
             lines = (json.dumps({"key": key_of(number).decode(), "value": random_value()})
-                     for number in range(first, min(first + 5000, keys)))
-            response = self.nodes[0].ask("POST", f"/kv/{KEYSPACE}?consistency=all", "\n".join(lines))
+                     for number in range(first, min(first + 5000, self.keys)))
+            response = self.nodes[0].ask("POST", f"/kv/{name}?consistency=all", "\n".join(lines))
             assert response.status == 200 and not response.json()["failed"], response.body
         self.settle()
 
@@ -100,6 +105,13 @@ class Keyspace(Replicated):
         counts = [node.status()["store"]["live"] for node in self.nodes]
         assert sum(counts) == REPLICAS * self.keys, f"the nodes have {counts} documents"
         return counts
+
+    def core_shares(self, seconds: int) -> list[float]:
+        """Returns the share of a core that each node uses during this time."""
+        began, before = time.monotonic(), list(map(cpu_time_s, self.pids()))
+        time.sleep(seconds)
+        after, elapsed_s = list(map(cpu_time_s, self.pids())), time.monotonic() - began
+        return [(last - first) / elapsed_s for first, last in zip(before, after)]
 
     def peer_bytes(self) -> dict[str, int]:
         """Returns the bytes that each open TCP connection between the nodes has carried in both directions."""

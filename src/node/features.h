@@ -49,7 +49,8 @@
  *   PIPELINES         runs transactions inside a pipeline (resp/modes/consistent/formats/item.h), confirms the
  *                     reads of followers (group/executor/replica_reads.h), and applies the effect COPY
  *   CROSS_SHARD       runs any command across the shards of a database (resp/modes/consistent/formats/transcript.h)
- *   KEYSPACE_CHANGES  reads format 3 of the plan (store/sharding/plan.h), and the sizes of shards in a survey
+ *   KEYSPACE_CHANGES  reads format 3 of the plan (store/sharding/plan.h), and the sizes of shards in a survey, and
+ *                     compares the digests of shards (store/sharding/poll.c)
  *   READ_BARRIERS     answers read barriers (store/reading/barrier.h), and runs them for forwarded requests */
 #define CAKE__FEATURES(X)                                                                                              \
     X(TELLS, 0, "versions")                                                                                            \

@@ -14,6 +14,8 @@
 #define URGENT_MS  50u
 #define WISH_MS    1000u
 #define CLOSURE_MS 5000u /* The planner opens a name after this time, because its creator may have crashed. */
+/* A round takes time in proportion to the shards, so an idle planner rests for a second per this many shards. */
+#define REST_SHARDS 512u
 
 static bool has_wish(const cake_registers_t *registers)
 {
@@ -395,6 +397,44 @@ static bool change_plan(cake_registers_t *registers, cake__placement_t *placemen
     return has_changed;
 }
 
+/* Returns a hash of the inputs of a round that this node knows without a survey. */
+static uint64_t hash_local_inputs(const cake_registers_t *registers)
+{
+    const cake_store_t *store = registers->options.store;
+    uint64_t hash = cake__mix64(cake__mix64(store->sharding->version) ^ cake__shard_changes(store));
+    hash = cake__mix64(hash ^ cake__configuration(registers)->epoch);
+    hash = cake__mix64(
+        hash ^ ((uint64_t)intent_of(registers, registers->node->id, NULL) << 1 | cake__record(registers)->is_paused));
+    CAKE_LIST_FOR_EACH(link, &store->peers->all)
+    {
+        const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
+        hash = cake__mix64(cake__mix64(hash ^ peer->actor) ^ peer->sharding.plan_version);
+        hash = cake__mix64(hash ^ ((uint64_t)intent_of(registers, peer->node_id, peer) << 3 |
+                                   (uint64_t)cake__peer_is_there(peer) << 2 | (uint64_t)peer->is_replica << 1 |
+                                   peer->refuses));
+    }
+    return hash;
+}
+
+/* Returns whether the planner awaits no report, such as that of a stored plan, a finished copy or an erased copy. */
+static bool is_finished(const cake__placement_t *placement, uint64_t version)
+{
+    const cake__store_plan_t *plan = placement->plan;
+    bool is = plan->closure.epoch == 0;
+    for (const cake__shard_host_t *host = placement->hosts; host < placement->hosts + placement->host_count; host++) {
+        if (host->report != NULL)
+            is &= host->intent == CAKE__HOST_STAYS && host->report->stored_version == version;
+        else
+            is &= host->intent == CAKE__HOST_FORGOTTEN || host->intent == CAKE__HOST_REMOVED;
+    }
+    for (const cake__layout_t *layout = plan->layouts; is && layout < plan->layouts + plan->layout_count; layout++) {
+        is = layout->phase == CAKE__SHARD_STABLE && layout->load == 0;
+        for (unsigned i = 0; i < layout->count; i++)
+            is &= layout->members[i].flags == CAKE__MEMBER_CURRENT;
+    }
+    return is;
+}
+
 /* A node follows a layout only if its epoch has changed, and a copy is valid only within its lineage. */
 static void check_successor(const cake_store_t *store, const cake__store_plan_t *plan)
 {
@@ -443,6 +483,8 @@ static bool decide(cake_registers_t *registers, const cake__store_survey_t *surv
     if (has_changed) {
         check_successor(store, &plan);
         cake__store_plan_encode(&plan, &planner->next);
+    } else if (placement.hosts != NULL && planner->knows_register && is_finished(&placement, planner->base)) {
+        planner->rest_end_ns = cake__deadline_ns(registers->env, plan.layout_count / REST_SHARDS * IDLE_MS);
     }
     cake__free(registers->alloc, placement.hosts);
     cake__store_plan_free(&plan, registers->alloc);
@@ -472,6 +514,14 @@ static void run_round(void *arg)
     cake_registers_t *registers = arg;
     cake__shard_planner_t *planner = registers->shard_planner;
     CAKE_ASSERT(!planner->is_running && !planner->is_creating);
+    const uint64_t inputs = hash_local_inputs(registers);
+    if (cake__now_ns(registers->env) < planner->rest_end_ns && inputs == planner->local_inputs &&
+        !has_request(registers)) {
+        schedule(registers, IDLE_MS);
+        return;
+    }
+    planner->local_inputs = inputs;
+    planner->rest_end_ns = 0;
     planner->is_running = true;
     planner->is_urgent = false;
     planner->next = (cake__buf_t){.alloc = registers->alloc};

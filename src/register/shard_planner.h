@@ -48,6 +48,9 @@ typedef struct cake__shard_planner {
     bool has_all_live;        /* Every live replica has taken part, so the survey has found all available copies. */
     bool is_urgent;           /* A move is running, so the next round follows soon. */
     uint64_t balanced_inputs; /* The latest round that has changed nothing had inputs with this hash. */
+    /* The latest round has found nothing to do. Until rest_end_ns, only a change of this hash starts another one. */
+    uint64_t local_inputs;
+    uint64_t rest_end_ns;
 } cake__shard_planner_t;
 
 /* Schedules a round if this node is the planner. The caller repeats the call regularly. */

@@ -1,6 +1,7 @@
 /* What can be asked about a store. */
 #include "store/catching_up/want.h"
 #include "store/documents/keyspace.h"
+#include "store/for_server.h"
 #include "store/reading/read.h"
 #include "store/replicas/join.h"
 #include "store/replicas/peers.h"
@@ -40,12 +41,11 @@ static int read_stats(void *arg)
     for (const cake__sharded_t *sharded = store->sharded; sharded != NULL; sharded = sharded->next)
         request->stats->keyspaces += !cake__sharded_is_deleted(sharded);
     for (size_t cursor = 0; (keyspace = cake__map_next(&store->documents->keyspaces, &cursor)) != NULL;) {
-        uint64_t fingerprint = cake_orswot_fingerprint(keyspace->set);
+        uint64_t fingerprint = keyspace->is_unlisted ? 0 : cake_orswot_fingerprint(keyspace->set);
         request->stats->keyspaces += is_used(keyspace);
         request->stats->live += cake_orswot_live(keyspace->set);
         request->stats->tombstones += cake_orswot_tombstones(keyspace->set);
-        request->stats->fingerprint +=
-            fingerprint == 0 || keyspace->is_unlisted ? 0 : cake__mix64(keyspace->name_hash ^ fingerprint);
+        request->stats->fingerprint += fingerprint == 0 ? 0 : cake__mix64(keyspace->name_hash ^ fingerprint);
     }
     return 0;
 }
@@ -54,6 +54,18 @@ int cake_store_stats(cake_store_t *store, cake_store_stats_t *out)
 {
     state_request_t request = {.store = store, .stats = out};
     return out == NULL ? CAKE_EINVAL : cake__store_run(store, read_stats, &request);
+}
+
+static int read_event_counts(void *arg)
+{
+    const state_request_t *request = arg;
+    *request->stats = request->store->stats;
+    return 0;
+}
+
+int cake__store_event_counts(cake_store_t *store, cake_store_stats_t *out)
+{
+    return cake__store_run(store, read_event_counts, &(state_request_t){.store = store, .stats = out});
 }
 
 static int read_peers(void *arg)

@@ -263,7 +263,8 @@ static int start_store(cake_node_t *node, void *arg)
         {"compare", cake__handle_compare, 0},   {"contacts", cake__handle_contacts, 0},
         {"plan", cake__handle_plan, 0},         {"poll", cake__handle_poll, 0},
         {"sizes", cake__handle_sizes, 0},       {"survey", cake__handle_survey, 0},
-        {"forward", cake__handle_forward, 0},   {"signal", cake__handle_signal, 0}};
+        {"forward", cake__handle_forward, 0},   {"signal", cake__handle_signal, 0},
+        {"digest", cake__handle_digest, 0}};
     cake_store_t *store = arg;
     const cake_rpc_service_t service = {CAKE__STORE_SERVICE, methods, CAKE_COUNT_OF(methods), store,
                                         on_service_removed};

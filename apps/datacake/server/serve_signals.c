@@ -59,9 +59,7 @@ typedef struct {
 
 static void look_whether_ready(const server_t *server, watch_t *watch)
 {
-    cake_health_t health;
-    health_read(server->http, &health, NULL, NULL);
-    const cake_signal_state_t readiness = health.signals[CAKE_SIGNAL_READY];
+    const cake_signal_state_t readiness = health_read_readiness(server->http);
     if (readiness.err == 0) {
         if (!watch->was_ready) {
             memory_release_start();

@@ -314,10 +314,8 @@ static void check_shard_port(cake__assessment_t *assessment)
         port.ops->check(port.arg, assessment);
 }
 
-int cake__assessment_run(cake_node_t *node, const cake__health_probe_t *probe, cake_health_t *result,
-                         cake_finding_fn fn, void *arg)
+static int assess(cake__assessment_t assessment)
 {
-    cake__assessment_t assessment = {.node = node, .probe = probe, .result = result, .on_finding = fn, .arg = arg};
     const int err = begin_assessment(&assessment);
     if (err != 0)
         return err;
@@ -331,17 +329,25 @@ int cake__assessment_run(cake_node_t *node, const cake__health_probe_t *probe, c
     cake__health_check_registers(&assessment);
     cake__health_check_seeds(&assessment);
     cake__health_check_group_votes(&assessment);
-    cake__health_check_shard_survival(&assessment);
+    if (!assessment.is_for_readiness)
+        cake__health_check_shard_survival(&assessment);
     cake__health_check_bootstrap_risk(&assessment);
-    cake__health_check_domains(&assessment);
+    if (!assessment.is_for_readiness)
+        cake__health_check_domains(&assessment);
     /* No quorum depends on a drained node, and no voter would confirm that to a node that has left. */
     if (assessment.parts.registers != NULL && cake__voter_facts(assessment.parts.registers).is_removed)
-        result->signals[CAKE_SIGNAL_SAFE_TO_STOP] = (cake_signal_state_t){0};
+        assessment.result->signals[CAKE_SIGNAL_SAFE_TO_STOP] = (cake_signal_state_t){0};
     cake__health_t *health = assessment.health;
     const bool is_ready = cake__assessment_is_ready(&assessment);
     health->has_documents = assessment.parts.store != NULL && (health->has_documents || is_ready);
     health->has_register_votes = assessment.parts.registers != NULL && (health->has_register_votes || is_ready);
     return 0;
+}
+
+int cake__assessment_run(cake_node_t *node, const cake__health_probe_t *probe, cake_health_t *result,
+                         cake_finding_fn fn, void *arg)
+{
+    return assess((cake__assessment_t){.node = node, .probe = probe, .result = result, .on_finding = fn, .arg = arg});
 }
 
 typedef struct {
@@ -355,6 +361,21 @@ static int run_request(void *arg)
 {
     health_request_t *request = arg;
     return cake__assessment_run(request->node, NULL, &request->result, request->fn, request->arg);
+}
+
+static int run_readiness_request(void *arg)
+{
+    health_request_t *request = arg;
+    return assess((cake__assessment_t){.node = request->node, .is_for_readiness = true, .result = &request->result});
+}
+
+cake_signal_state_t cake__cluster_readiness(cake_node_t *node)
+{
+    health_request_t request = {.node = node};
+    const int err = cake__node_call(node, run_readiness_request, &request);
+    if (err != 0)
+        deny_all(&request.result, err);
+    return request.result.signals[CAKE_SIGNAL_READY];
 }
 
 int cake_cluster_health(cake_node_t *node, cake_health_t *out, cake_finding_fn fn, void *arg)

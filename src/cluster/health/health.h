@@ -67,6 +67,7 @@ typedef struct cake__assessment {
         *probe;              /* This probe says which voters have confirmed that they are up. It may be NULL. */
     cake__port_facts_t port; /* cake__health_check_port sets this member. */
     bool hears_strangers;    /* A missing member may be running with another cluster key or cluster ID. */
+    bool is_for_readiness;   /* The caller reads only CAKE_SIGNAL_READY, and no findings. */
     cake_health_t *result;
     cake_finding_fn on_finding; /* This may be NULL. */
     void *arg;

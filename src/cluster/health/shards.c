@@ -325,12 +325,12 @@ void cake__health_check_shards(cake__assessment_t *assessment)
     if (store == NULL)
         return;
     for (const cake__sharded_t *keyspace = store->sharded; keyspace != NULL; keyspace = keyspace->next) {
-        if (!cake__sharded_is_deleted(keyspace))
+        if (!cake__sharded_is_deleted(keyspace) && !assessment->is_for_readiness)
             check_keyspace(assessment, keyspace);
         else
             check_deletion(assessment, keyspace);
     }
-    if (store->sharded != NULL)
+    if (store->sharded != NULL && !assessment->is_for_readiness)
         check_obstacles(assessment);
     check_closure(assessment);
     check_start(assessment);
@@ -369,6 +369,9 @@ static void check_survival(cake__assessment_t *assessment, const cake__store_sha
     const bool is_fragile = shard->keyspace->definition.replicas < CAKE__REDUNDANT_VOTERS;
     const bool is_dropped = shard->held->cleared_below != 0 && cake_orswot_live(shard->held->set) == 0;
     if (survival.is_confirmed || (is_fragile && is_dropped))
+        return;
+    /* An unconfirmed majority never replaces an earlier reason, and its text would be made for every shard. */
+    if (survival.is_expected && assessment->result->signals[CAKE_SIGNAL_SAFE_TO_STOP].err != 0)
         return;
     cake__shard_tally_t tally = {0};
     cake__shard_tally_add(&tally, shard);

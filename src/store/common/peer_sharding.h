@@ -10,7 +10,13 @@ typedef struct cake__peer_sharding {
 
     /* The members of this group belong to poll.c. */
     bool is_polling;
-    uint64_t poll_all_ns; /* A poll covers all shards at this time, and otherwise only those that are moving. */
+    uint64_t poll_all_ns;      /* A poll covers all shards at this time, and otherwise only those that are moving. */
+    uint64_t reported_changes; /* At this count of changes of the shards, no shard needed an urgent poll. */
+    uint64_t equal_changes;    /* At this count, a poll found all shared shards equal, unless the count is 0. */
+    uint64_t equal_end_ns;     /* The digest can replace the polls until this time. */
+    uint64_t equal_ns;         /* At this time, this node had all writes that the peer had in their shared shards. */
+    uint64_t digest;           /* This is the digest of the local copies of the shared shards, */
+    uint64_t digest_changes;   /* at this count of changes. */
 
     /* The members of this group belong to sizes.c. */
     bool is_sending_sizes;

@@ -258,6 +258,7 @@ void cake__keyspace_committed(cake__held_t *keyspace)
 {
     cake_store_t *store = keyspace->store;
     uint64_t part = keyspace->is_unlisted ? 0 : digest_part(keyspace);
+    cake__keyspace_note_shard_change(keyspace);
     if (part != keyspace->digest_part) {
         store->documents->digest += part - keyspace->digest_part;
         keyspace->digest_part = part;
@@ -320,6 +321,7 @@ void cake__keyspace_forget_acked(cake__held_t *keyspace, uint16_t node_id)
     cake__acked_t *acked = cake__keyspace_acked(keyspace, node_id, false);
     if (acked == NULL)
         return;
+    cake__keyspace_note_shard_change(keyspace);
     cake__acked_t kept = {.node_id = node_id, .missed_ns = cake__acked_lacks_missed(acked) ? acked->missed_ns : 0};
     memcpy(kept.missed, acked->missed, sizeof kept.missed);
     free_acked(acked);

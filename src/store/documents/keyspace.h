@@ -80,12 +80,20 @@ typedef struct cake__documents {
     uint64_t version;      /* counts commits that changed a context */
     uint64_t digest;       /* over all keyspaces' contexts; equal digests: nothing to do */
     uint64_t untold;       /* counts commits in which a repair removed documents: watches are not told them */
+    /* This number increases whenever a shard may have another context or role, or needs new reports of its members.
+     * While the number stays the same, periodic work does not visit the shards. */
+    uint64_t shard_changes;
     cake__list_t changed;
     uint64_t seed; /* of the sets' indices; secret, since clients choose the keys (orswot.h) */
 } cake__documents_t;
 
 /* CAKE_EINVAL (name), CAKE_ENOTFOUND (may_create false), CAKE_ETOOBIG, CAKE_ENOMEM */
 int cake__keyspace_find(cake_store_t *store, cake_slice_t name, bool may_create, cake__held_t **out);
+
+static inline void cake__keyspace_note_shard_change(const cake__held_t *keyspace)
+{
+    keyspace->store->documents->shard_changes += keyspace->is_unlisted;
+}
 
 /* Returns NULL if this node does not have the keyspace. */
 static inline cake__held_t *cake__keyspace_get(cake_store_t *store, cake_slice_t name)

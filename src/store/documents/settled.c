@@ -20,6 +20,7 @@ static void begin_round(cake__held_t *keyspace)
     settled->is_begun = cake__context_copy(&settled->next, cake__keyspace_context(keyspace)) == 0;
     if (!settled->is_begun)
         return;
+    cake__keyspace_note_shard_change(keyspace);
     settled->round++;
     settled->version = keyspace->changed_version;
     settled->sweeps = UINT64_MAX;

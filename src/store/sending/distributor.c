@@ -81,6 +81,7 @@ static void note_missed(const cake__peer_t *peer, const cake__unit_t *unit)
     cake__acked_t *acked = unit->keyspace == NULL ? NULL : cake__keyspace_acked(unit->keyspace, peer->node_id, true);
     if (acked == NULL)
         return;
+    cake__keyspace_note_shard_change(unit->keyspace);
     bool is_first = !cake__acked_lacks_missed(acked);
     acked->missed_ns = is_first ? unit->made_ns : cake__min_u64(acked->missed_ns, unit->made_ns);
     if (is_first)

@@ -199,6 +199,7 @@ static void change_layout(cake__store_shard_t *shard, const cake__layout_t *layo
     shard->keyspace->moves.ended += !was_stable && is_stable;
     if (shard->layout.epoch != 0)
         cake__shard_log_change(shard, layout);
+    cake__shard_update_quorum_ns(shard);
     cake__lineage_follow(shard, layout);
     shard->held->shard = shard;
     shard->held->is_deleted &= shard->keyspace->is_removed;

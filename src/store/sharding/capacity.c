@@ -56,6 +56,8 @@ static bool is_short_of_room(const cake_store_t *store)
  * the node would fill its disk over and over. The function returns whether this node is copying any shard. */
 static bool note_failed_copies(cake_store_t *store)
 {
+    if (cake__shards_are_steady(store))
+        return false;
     bool is_copying = false;
     cake__store_sharding_t *sharding = store->sharding;
     cake__capacity_t *capacity = sharding->capacity;

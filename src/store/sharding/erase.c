@@ -303,11 +303,12 @@ bool cake__name_is_orphaned(const cake_store_t *store, cake_slice_t name)
 static cake__held_t *find_obsolete(cake_store_t *store)
 {
     cake__held_t *failed = store->sharding->eraser->failed;
+    const bool is_steady = cake__shards_are_steady(store);
     for (cake__sharded_t *keyspace = store->sharded; keyspace != NULL; keyspace = keyspace->next) {
         cake__held_t *hidden = cake__keyspace_get(store, cake__slice_str(keyspace->definition.name));
         if (hidden != failed && is_leftover(hidden, keyspace))
             return hidden;
-        for (unsigned i = 0; i < keyspace->definition.shard_count; i++) {
+        for (unsigned i = 0; !is_steady && i < keyspace->definition.shard_count; i++) {
             cake__held_t *held = keyspace->shards[i].held;
             if (held->is_erasing ? held != failed : is_obsolete(&keyspace->shards[i]))
                 return held;

@@ -22,6 +22,8 @@ void cake__lineage_follow(cake__store_shard_t *shard, const cake__layout_t *next
 
 bool cake__lineages_need_storing(cake_store_t *store)
 {
+    if (cake__shards_are_steady(store))
+        return false;
     bool is_needed = false;
     for (size_t number = 0; number < store->sharding->shard_count; number++) {
         cake__store_shard_t *shard = store->sharding->shards[number];
@@ -46,6 +48,7 @@ void cake__lineages_encode(cake_store_t *store, cake__buf_t *out)
 
 void cake__lineages_stored(cake_store_t *store, int err)
 {
+    store->documents->shard_changes++; /* This node reports an epoch only when its plan is stored. */
     for (size_t number = 0; number < store->sharding->shard_count; number++) {
         cake__store_shard_t *shard = store->sharding->shards[number];
         if (shard->copy_state == CAKE__COPY_UNMARKING)

@@ -2,19 +2,27 @@
  *
  *     poll    hail, version varint, entries: number varint, epoch varint, context hash u64, table hash u64, whole u8
  *     reply   hail, version varint, for each entry: flags u8, context?; the last stamp
+ *     digest  hail, version varint, digest u64
+ *     reply   hail, version varint, is equal u8; the last stamp
  *
  * A member reports a context only if it has the epoch of the entry on its disk. A write that the member has
- * acknowledged under an earlier plan is therefore in that context. */
+ * acknowledged under an earlier plan is therefore in that context.
+ *
+ * After a poll has found all shared shards equal, a digest of those shards replaces the polls until a shard changes on
+ * either node. An equal digest proves the same as a poll whose entries are all equal, but visits no shard. */
 #include "store/sharding/poll.h"
 
+#include "base/random.h"
 #include "store/catching_up/pulse.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"
+#include "store/replicas/features.h"
 #include "store/replicas/peers.h"
 #include "store/sharding/levels.h"
 #include "store/wire/wire.h"
 
 #define POLL_ALL_MS    1000u
+#define DIGESTS_MS     60000u /* Digests replace the polls for at most this time. */
 #define STALL_MS       5000u
 #define WHOLE_PAUSE_MS 10000u
 #define REPLY_BYTES    (1u << 20) /* A reply of this size omits the remaining entries. */
@@ -38,6 +46,8 @@ typedef struct {
 typedef struct {
     cake__peer_t *peer;
     uint64_t sent_ns;
+    uint64_t changes; /* The shards had this count of changes when the poll was sent. */
+    bool is_equal;    /* The poll covers all shared shards, and no entry of the reply has shown a difference yet. */
     size_t count;
     entry_t entries[];
 } poll_t;
@@ -63,10 +73,13 @@ void cake__polls_forget(cake__peer_t *peer)
     for (size_t number = 0; number < sharding->shard_count; number++) {
         cake__store_shard_t *shard = sharding->shards[number];
         const cake__members_t member = cake__layout_find(&shard->layout, peer->node_id);
-        if (member != 0)
-            reset_member(&shard->progress[__builtin_ctz(member)]);
+        if (member == 0)
+            continue;
+        cake__shard_update_quorum_ns(shard);
+        reset_member(&shard->progress[__builtin_ctz(member)]);
     }
-    peer->sharding.poll_all_ns = 0;
+    peer->sharding.poll_all_ns = peer->sharding.equal_ns = 0;
+    peer->store->documents->shard_changes++;
 }
 
 /* The peer must be a member, as it was in the epoch of its poll. */
@@ -77,7 +90,10 @@ static unsigned position_of(const cake__store_shard_t *shard, const cake__peer_t
     return (unsigned)__builtin_ctz(member);
 }
 
-/* A member that writes steadily is always ahead, so this node awaits one context at a time. */
+/* A member that writes steadily is always ahead, so this node awaits one context at a time.
+ *
+ * The calls to a peer do not overlap. A digest that is later than a poll of the current epoch has therefore covered
+ * this shard in that epoch. */
 static uint64_t caught_up_ns(cake__store_shard_t *shard, unsigned position)
 {
     cake__member_progress_t *progress = &shard->progress[position];
@@ -86,7 +102,9 @@ static uint64_t caught_up_ns(cake__store_shard_t *shard, unsigned position)
         progress->awaited_ns = 0;
         cake__context_free(&progress->awaited);
     }
-    return progress->caught_up_ns;
+    const cake__peer_t *peer =
+        progress->caught_up_ns != 0 && shard->own != 0 ? cake__shard_peer(shard, position) : NULL;
+    return cake__max_u64(progress->caught_up_ns, peer != NULL ? peer->sharding.equal_ns : 0);
 }
 
 bool cake__shard_has_caught_up(cake__store_shard_t *shard, uint16_t node_id, uint64_t since_ns)
@@ -110,7 +128,7 @@ bool cake__shards_have_caught_up(cake__peer_t *peer, uint64_t since_ns)
 
 /* Every quorum that has acknowledged a write includes a member of the quorum with which this node has caught up. Unlike
  * the progress of the members, the result stays true in later epochs. */
-static void update_quorum_ns(cake__store_shard_t *shard)
+void cake__shard_update_quorum_ns(cake__store_shard_t *shard)
 {
     const uint64_t now_ns = cake__now_ns(shard->store->env);
     uint64_t times[CAKE__MEMBERS_MAX];
@@ -133,7 +151,7 @@ static bool is_recent(const cake__store_shard_t *shard, uint64_t time_ns, uint64
 bool cake__shard_has_quorum_writes(cake__store_shard_t *shard, uint64_t age_ms)
 {
     if (!is_recent(shard, shard->quorum_ns, age_ms))
-        update_quorum_ns(shard);
+        cake__shard_update_quorum_ns(shard);
     return is_recent(shard, shard->quorum_ns, age_ms);
 }
 
@@ -226,11 +244,20 @@ static int take_report(cake__store_shard_t *shard, const poll_t *poll, unsigned 
     return err;
 }
 
-static int take_entry(const poll_t *poll, const entry_t *entry, cake__reader_t *reader)
+/* Returns whether a further report of an equal context would change only the time of the member's progress. */
+static bool has_taken_all(cake__store_shard_t *shard, const poll_t *poll)
+{
+    const cake__acked_t *acked = cake__keyspace_acked(shard->held, poll->peer->node_id, false);
+    return shard->progress[position_of(shard, poll->peer)].caught_up_ns == poll->sent_ns && acked != NULL &&
+           acked->missed_ns == 0 && cake__orswot_is_joined(shard->held->set);
+}
+
+static int take_entry(poll_t *poll, const entry_t *entry, cake__reader_t *reader)
 {
     cake__store_shard_t *shard = entry->shard;
     const cake__context_t *own = cake__keyspace_context(shard->held);
     const unsigned flags = cake__get_u8(reader);
+    poll->is_equal &= flags == (IS_REPORTED | IS_EQUAL | IS_JOINED);
     if ((flags & IS_REPORTED) == 0)
         return reader->err;
     cake__context_t context;
@@ -245,8 +272,27 @@ static int take_entry(const poll_t *poll, const entry_t *entry, cake__reader_t *
         err = err != 0 ? err : take_report(shard, poll, flags, &context);
     }
     cake__context_free(&context);
-    update_quorum_ns(shard);
+    cake__shard_update_quorum_ns(shard);
+    poll->is_equal = poll->is_equal && is_current && has_taken_all(shard, poll);
     return err;
+}
+
+/* Ends the call to the peer, and reads the part that both kinds of replies have in common. */
+static int open_reply(cake__peer_t *peer, cake_reply_t *reply, cake__reader_t *reader)
+{
+    cake_store_t *store = peer->store;
+    cake__hail_t hail;
+    CAKE_ASSERT(peer->sharding.is_polling);
+    peer->sharding.is_polling = false;
+    store->stats.pulse_bytes += cake_reply_body(reply).len;
+    const int err =
+        cake__store_is_stopping(store) ? CAKE_ECLOSED : cake__open_answer(store, peer->node_id, reply, reader, &hail);
+    if (err != 0)
+        return err;
+    (void)cake__peer_heard(store, &hail);
+    const uint64_t version = cake__get_varint(reader);
+    cake__plan_heard(peer, version);
+    return cake__has_same_numbers(store->sharding, version) ? 0 : CAKE_ECONFLICT;
 }
 
 static void on_reply(cake_reply_t *reply, void *arg)
@@ -255,22 +301,77 @@ static void on_reply(cake_reply_t *reply, void *arg)
     cake__peer_t *peer = poll->peer;
     cake_store_t *store = peer->store;
     cake__reader_t reader;
-    cake__hail_t hail;
-    CAKE_ASSERT(peer->sharding.is_polling);
-    peer->sharding.is_polling = false;
-    store->stats.pulse_bytes += cake_reply_body(reply).len;
-    int err =
-        cake__store_is_stopping(store) ? CAKE_ECLOSED : cake__open_answer(store, peer->node_id, reply, &reader, &hail);
-    if (err == 0) {
-        (void)cake__peer_heard(store, &hail);
-        const uint64_t version = cake__get_varint(&reader);
-        cake__plan_heard(peer, version);
-        err = cake__has_same_numbers(store->sharding, version) ? 0 : CAKE_ECONFLICT;
-    }
+    int err = open_reply(peer, reply, &reader);
     for (size_t i = 0; err == 0 && i < poll->count; i++)
         err = take_entry(poll, &poll->entries[i], &reader);
+    peer->sharding.equal_changes = err == 0 && poll->is_equal ? poll->changes : 0;
+    peer->sharding.equal_end_ns = cake__deadline_ns(store->env, DIGESTS_MS);
     cake__free(store->alloc, poll);
     cake_reply_free(reply);
+}
+
+/* ---- Digests ----------------------------------------------------------------------------------------------------- */
+
+/* The digest covers all that this node would report about the shards of which both nodes are members. */
+static uint64_t digest_for(cake__peer_t *peer)
+{
+    const cake__store_sharding_t *sharding = peer->store->sharding;
+    if (peer->sharding.digest_changes == cake__shard_changes(peer->store))
+        return peer->sharding.digest;
+    uint64_t digest = 0;
+    for (size_t number = 0; number < sharding->shard_count; number++) {
+        const cake__store_shard_t *shard = sharding->shards[number];
+        if (shard->own == 0 || cake__layout_find(&shard->layout, peer->node_id) == 0)
+            continue;
+        const bool is_stored = sharding->stored_version >= shard->layout.epoch;
+        digest =
+            cake__mix64(digest ^ (number << 2 | (size_t)is_stored << 1 | cake__orswot_is_joined(shard->held->set)));
+        digest = cake__mix64(digest ^ shard->layout.epoch);
+        digest = cake__mix64(digest ^ cake__context_hash(cake__keyspace_context(shard->held)));
+    }
+    peer->sharding.digest_changes = cake__shard_changes(peer->store);
+    return peer->sharding.digest = digest;
+}
+
+static void poll_peer(cake__peer_t *peer);
+
+/* Any other outcome than equality leads to a poll without delay. That includes the error of an older version. */
+static void on_digest_reply(cake_reply_t *reply, void *arg)
+{
+    poll_t *poll = arg;
+    cake__peer_t *peer = poll->peer;
+    cake_store_t *store = peer->store;
+    cake__reader_t reader;
+    const int err = open_reply(peer, reply, &reader);
+    if (err == 0 && cake__get_u8(&reader) == 1 && poll->changes == cake__shard_changes(store)) {
+        peer->sharding.equal_ns = poll->sent_ns;
+    } else {
+        peer->sharding.equal_changes = peer->sharding.poll_all_ns = 0;
+        if (err == 0)
+            poll_peer(peer);
+    }
+    cake__free(store->alloc, poll);
+    cake_reply_free(reply);
+}
+
+void cake__handle_digest(cake_rpc_call_t *call, void *arg)
+{
+    cake_store_t *store = arg;
+    cake__reader_t reader;
+    cake__hail_t hail;
+    cake__buf_t out = {.alloc = store->alloc};
+    int err = cake__open_request(store, call, &reader, &hail);
+    const uint64_t version = cake__get_varint(&reader), digest = cake__get_u64(&reader);
+    if (err == 0 && !cake__reader_done(&reader))
+        err = CAKE_EPARSE;
+    cake__peer_t *peer = err == 0 ? cake__peer_heard(store, &hail) : NULL;
+    if (peer != NULL)
+        cake__plan_heard(peer, version);
+    cake__put_hail(store, &out);
+    cake__put_varint(&out, store->sharding->version);
+    cake__put_u8(&out, peer != NULL && version == store->sharding->version && digest == digest_for(peer));
+    cake__put_newest(store, &out, &out);
+    cake__end_request(call, err, &out);
 }
 
 /* ---- Requests ---------------------------------------------------------------------------------------------------- */
@@ -303,54 +404,101 @@ static void put_entry(cake__buf_t *out, poll_t *poll, size_t number)
     cake__put_u8(out, wants_whole);
 }
 
-/* The entries begin at a random shard, so that a full reply does not always omit the same ones. */
-static void start_poll(cake__peer_t *peer, const uint32_t *numbers, size_t number_count)
+static poll_t *begin_request(cake__peer_t *peer, size_t entry_count, cake__buf_t *out)
 {
     cake_store_t *store = peer->store;
-    const cake__store_sharding_t *sharding = store->sharding;
-    const uint64_t now_ns = cake__now_ns(store->env);
-    const bool polls_all = now_ns >= peer->sharding.poll_all_ns;
-    size_t count = 0;
-    for (size_t i = 0; i < number_count; i++)
-        count += is_due(sharding->shards[numbers[i]], peer, polls_all);
-    poll_t *poll = count == 0 ? NULL : cake__malloc(store->alloc, sizeof *poll + count * sizeof(entry_t));
+    poll_t *poll = cake__malloc(store->alloc, sizeof *poll + entry_count * sizeof(entry_t));
     if (poll == NULL)
-        return;
-    *poll = (poll_t){.peer = peer, .sent_ns = now_ns};
-    cake__buf_t out = {.alloc = store->alloc};
-    cake__put_hail(store, &out);
-    cake__put_varint(&out, sharding->version);
-    const size_t first = cake__draw_u64(store->env) % number_count;
-    for (size_t step = 0; step < number_count; step++) {
-        const size_t number = numbers[(first + step) % number_count];
-        if (is_due(sharding->shards[number], peer, polls_all))
-            put_entry(&out, poll, number);
-    }
-    const cake_slice_t body = cake__buf_slice(&out);
-    peer->sharding.is_polling = out.err == 0 && cake__store_call_moving(store, peer->node_id, "poll", &body, 1,
-                                                                        STALL_MS, on_reply, poll, NULL) == 0;
-    if (polls_all)
-        peer->sharding.poll_all_ns = cake__deadline_ns(store->env, POLL_ALL_MS);
+        return NULL;
+    *poll = (poll_t){.peer = peer, .sent_ns = cake__now_ns(store->env), .changes = cake__shard_changes(store)};
+    *out = (cake__buf_t){.alloc = store->alloc};
+    cake__put_hail(store, out);
+    cake__put_varint(out, store->sharding->version);
+    return poll;
+}
+
+/* Frees the buffer, and also the poll if the call cannot start. */
+static void send_request(poll_t *poll, const char *method, cake__buf_t *out, cake_reply_fn done)
+{
+    cake__peer_t *peer = poll->peer;
+    cake_store_t *store = peer->store;
+    const cake_slice_t body = cake__buf_slice(out);
+    peer->sharding.is_polling = out->err == 0 && cake__store_call_moving(store, peer->node_id, method, &body, 1,
+                                                                         STALL_MS, done, poll, NULL) == 0;
     store->stats.pulses += peer->sharding.is_polling;
     store->stats.pulse_bytes += body.len;
     if (!peer->sharding.is_polling)
         cake__free(store->alloc, poll);
-    cake__buf_free(&out);
+    cake__buf_free(out);
+}
+
+static void send_digest(cake__peer_t *peer)
+{
+    cake__buf_t out;
+    poll_t *poll = begin_request(peer, 0, &out);
+    if (poll == NULL)
+        return;
+    cake__put_u64(&out, digest_for(peer));
+    send_request(poll, "digest", &out, on_digest_reply);
+}
+
+/* The entries begin at a random shard, so that a full reply does not always omit the same ones. */
+static void send_poll(cake__peer_t *peer, bool polls_all)
+{
+    cake_store_t *store = peer->store;
+    const cake__store_sharding_t *sharding = store->sharding;
+    uint32_t numbers[CAKE__PLAN_SHARDS_MAX];
+    size_t count = 0;
+    for (uint32_t number = 0; number < sharding->shard_count; number++) {
+        if (sharding->shards[number]->own != 0 && is_due(sharding->shards[number], peer, polls_all))
+            numbers[count++] = number;
+    }
+    if (count == 0) {
+        peer->sharding.reported_changes = cake__shard_changes(store);
+        return;
+    }
+    cake__buf_t out;
+    poll_t *poll = begin_request(peer, count, &out);
+    if (poll == NULL)
+        return;
+    poll->is_equal = polls_all;
+    const size_t first = cake__draw_u64(store->env) % count;
+    for (size_t step = 0; step < count; step++)
+        put_entry(&out, poll, numbers[(first + step) % count]);
+    send_request(poll, "poll", &out, on_reply);
+}
+
+static bool may_send_digest(const cake__peer_t *peer)
+{
+    cake_store_t *store = peer->store;
+    return peer->sharding.equal_changes == cake__shard_changes(store) &&
+           cake__now_ns(store->env) < peer->sharding.equal_end_ns && cake__shards_are_steady(store) &&
+           cake__version_understands(&store->node->version, CAKE__FEATURE_KEYSPACE_CHANGES) &&
+           cake__peer_understands(peer, CAKE__FEATURE_KEYSPACE_CHANGES);
+}
+
+static void poll_peer(cake__peer_t *peer)
+{
+    cake_store_t *store = peer->store;
+    if (peer->sharding.is_polling || !peer->has_store || !cake__peer_is_there(peer))
+        return;
+    if (cake__now_ns(store->env) < peer->sharding.poll_all_ns) {
+        if (peer->sharding.reported_changes != cake__shard_changes(store) || !cake__shards_are_steady(store))
+            send_poll(peer, false);
+        return;
+    }
+    peer->sharding.poll_all_ns = cake__deadline_ns(store->env, POLL_ALL_MS);
+    if (may_send_digest(peer))
+        send_digest(peer);
+    else
+        send_poll(peer, true);
 }
 
 void cake__polls_start(cake_store_t *store)
 {
-    uint32_t numbers[CAKE__PLAN_SHARDS_MAX]; /* This node is a member of these shards. */
-    size_t count = 0;
-    for (uint32_t number = 0; number < store->sharding->shard_count; number++) {
-        if (store->sharding->shards[number]->own != 0)
-            numbers[count++] = number;
-    }
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
-        cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        if (count > 0 && !peer->sharding.is_polling && peer->has_store && cake__peer_is_there(peer))
-            start_poll(peer, numbers, count);
+        poll_peer(CAKE_CONTAINER_OF(link, cake__peer_t, link));
     }
 }
 

@@ -11,6 +11,9 @@ void cake__polls_hasten(cake_store_t *store); /* The next polls cover all shards
 void cake__polls_forget(cake__peer_t *peer);
 void cake__member_progress_reset(cake__store_shard_t *shard);
 
+/* Derives shard->quorum_ns from the progress of the members. The call must precede a change of the layout. */
+void cake__shard_update_quorum_ns(cake__store_shard_t *shard);
+
 /* Returns whether this node has every write that the member had at this time, and in the current epoch. */
 bool cake__shard_has_caught_up(cake__store_shard_t *shard, uint16_t node_id, uint64_t since_ns);
 
@@ -29,5 +32,6 @@ bool cake__shard_is_behind(cake__store_shard_t *shard);
 bool cake__shard_has_earlier_writes(cake__store_shard_t *shard);
 
 void cake__handle_poll(cake_rpc_call_t *call, void *store);
+void cake__handle_digest(cake_rpc_call_t *call, void *store);
 
 #endif

@@ -12,6 +12,7 @@
 #define BATCH_ROWS   2048u      /* A batch reads at most about this many rows, in at most BATCH_SHARDS shards. */
 #define BATCH_SHARDS 64u
 #define PAUSE_MS     1000u
+#define REST_MS      10000u /* While no shard changes, the search for outdated samples is repeated after this time. */
 #define STEADY_MS    60000u
 #define CHANGE_PART  8u
 
@@ -102,7 +103,8 @@ void cake__sampler_start(cake_store_t *store)
     const cake__store_sharding_t *sharding = store->sharding;
     cake__sampler_t *sampler = sharding->sampler;
     const uint64_t now_ns = cake__now_ns(store->env);
-    if (sampler->running > 0 || now_ns < sampler->due_ns)
+    if (sampler->running > 0 || now_ns < sampler->due_ns ||
+        (now_ns < sampler->rest_end_ns && sampler->changes == cake__shard_changes(store)))
         return;
     sampler->due_ns = cake__deadline_ns(store->env, PAUSE_MS);
     for (size_t step = 0, rows = 0, started = 0;
@@ -113,4 +115,6 @@ void cake__sampler_start(cake_store_t *store)
         rows += start_sample(sharding->shards[sampler->number]);
         started++;
     }
+    sampler->changes = cake__shard_changes(store);
+    sampler->rest_end_ns = sampler->running == 0 ? cake__deadline_ns(store->env, REST_MS) : 0;
 }

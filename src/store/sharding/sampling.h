@@ -8,9 +8,11 @@
 
 /* A store samples one batch of shards at a time. */
 typedef struct cake__sampler {
-    uint64_t due_ns;  /* The next batch may start at this time. */
-    size_t number;    /* The search for outdated samples continues after this shard. */
-    unsigned running; /* This many samples of the batch are being read. */
+    uint64_t due_ns;      /* The next batch may start at this time. */
+    size_t number;        /* The search for outdated samples continues after this shard. */
+    unsigned running;     /* This many samples of the batch are being read. */
+    uint64_t changes;     /* The latest search saw this count of changes of the shards. */
+    uint64_t rest_end_ns; /* That search found nothing to do, so only a change starts another one before this time. */
 } cake__sampler_t;
 
 /* Starts a batch if one is due. */

@@ -211,6 +211,31 @@ bool cake__shard_has_copy(const cake__store_shard_t *shard)
            !cake__context_is_empty(cake__keyspace_context(held));
 }
 
+uint64_t cake__shard_changes(const cake_store_t *store)
+{
+    return store->documents->shard_changes;
+}
+
+static bool is_steady(const cake__store_shard_t *shard)
+{
+    return shard->layout.phase == CAKE__SHARD_STABLE && shard->copy_state == CAKE__COPY_CURRENT &&
+           (cake__shard_is_local(shard) ? !shard->held->is_erasing
+                                        : !cake__shard_receives(shard) && !cake__shard_has_copy(shard));
+}
+
+bool cake__shards_are_steady(cake_store_t *store)
+{
+    cake__store_sharding_t *sharding = store->sharding;
+    if (sharding->steady_changes == cake__shard_changes(store))
+        return true;
+    for (size_t number = 0; number < sharding->shard_count; number++) {
+        if (!is_steady(sharding->shards[number]))
+            return false;
+    }
+    sharding->steady_changes = cake__shard_changes(store);
+    return true;
+}
+
 size_t cake__shards_held(const cake_store_t *store)
 {
     size_t count = 0;
@@ -236,6 +261,7 @@ void cake__shard_take_role(cake__store_shard_t *shard)
     const cake__members_t listed = cake__layout_find(layout, shard->store->node->id);
     const bool has_disk = listed != 0 && layout->members[__builtin_ctz(listed)].disk == sharding->disk;
     shard->own = has_disk && cake__shard_has_lineage(shard) ? listed : 0;
+    shard->store->documents->shard_changes++;
 
     const bool receives = cake__shard_receives(shard);
     CAKE_ASSERT(cake__members_count(shard->own) <= 1 && layout->epoch <= sharding->version);

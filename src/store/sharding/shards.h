@@ -126,6 +126,7 @@ typedef struct cake__store_sharding {
     uint64_t closed_ns; /* This node has learned of the closure at this time. */
     uint32_t disk;      /* The roles of this node were computed for this disk. */
     uint32_t zone;
+    uint64_t steady_changes; /* All shards were steady at this count of changes (cake__shards_are_steady). */
     cake__list_t listeners;
     cake_timer_t timer;
     cake_deferred_t refresh;
@@ -233,6 +234,13 @@ const char *cake__shard_say_closed(const cake__store_shard_t *shard, char out[CA
 
 /* Returns whether anything of the shard is on this node. */
 bool cake__shard_has_copy(const cake__store_shard_t *shard);
+
+/* Returns a number that increases with every change of a shard (cake__documents_t.shard_changes). */
+uint64_t cake__shard_changes(const cake_store_t *store);
+
+/* Returns whether all shards are *steady*: no shard moves, and this node is either a voter or has no copy. The result
+ * is cached until the next change of a shard. */
+bool cake__shards_are_steady(cake_store_t *store);
 
 /* Returns the number of shards that list this node or have a current copy here. A drain waits until it is 0. */
 size_t cake__shards_held(const cake_store_t *store);

@@ -1,6 +1,7 @@
 /* http/health.c implements http/health.h. */
 #include "server/http/health.h"
 
+#include "cluster/health/for_server.h"
 #include "diagnosis/findings.h"
 #include "server/metrics/exposition.h"
 
@@ -11,18 +12,35 @@
 /* The route is public and calls other nodes, so only this many requests may ask the voters concurrently. */
 #define ASKING_MAX 4u
 
+static const cake_signal_state_t stopping = {CAKE_ECLOSED, "this node is stopping"};
+
+static void note_readiness(http_t *http, const cake_signal_state_t *readiness)
+{
+    if (readiness->err == 0 && !atomic_exchange(&http->was_ready, true))
+        http->options.on_ready(http->options.arg);
+}
+
 void health_read(http_t *http, cake_health_t *health, cake_finding_fn fn, void *arg)
 {
     *health = (cake_health_t)CAKE_HEALTH_INIT;
     if (http_enter(http)) {
         (void)cake_cluster_health(http->options.node, health, fn, arg); /* An error denies all signals. */
-        if (health->signals[CAKE_SIGNAL_READY].err == 0 && !atomic_exchange(&http->was_ready, true))
-            http->options.on_ready(http->options.arg);
+        note_readiness(http, &health->signals[CAKE_SIGNAL_READY]);
         http_leave(http);
         return;
     }
     for (size_t i = 0; i < CAKE_SIGNAL_COUNT; i++)
-        health->signals[i] = (cake_signal_state_t){CAKE_ECLOSED, "this node is stopping"};
+        health->signals[i] = stopping;
+}
+
+cake_signal_state_t health_read_readiness(http_t *http)
+{
+    if (!http_enter(http))
+        return stopping;
+    const cake_signal_state_t readiness = cake__cluster_readiness(http->options.node);
+    note_readiness(http, &readiness);
+    http_leave(http);
+    return readiness;
 }
 
 /* ---- Signals ----------------------------------------------------------------------------------------------------- */

@@ -9,6 +9,9 @@
 /* Works like cake_cluster_health. A server that is stopping denies all signals. */
 void health_read(http_t *http, cake_health_t *health, cake_finding_fn fn, void *arg);
 
+/* Returns only the state of CAKE_SIGNAL_READY, which takes less time with many shards. */
+cake_signal_state_t health_read_readiness(http_t *http);
+
 /* Serves GET /readyz with its variants ?serving and ?safe-to-stop. */
 httpd_next_t health_get_signal(request_t *request);
 void health_end_signal(request_t *request);

@@ -3,6 +3,7 @@
 #include "server/http/move_events.h"
 #include "server/http/certificate.h"
 #include "server/http/request.h"
+#include "store/for_server.h"
 
 #include <assert.h>
 #include <errno.h>
@@ -75,7 +76,7 @@ static void tell_sessions(http_t *http)
     cake_store_stats_t now = {0}, *told = &http->sessions_told;
     if (monotonic_ms() < http->sessions_next_ms || !http_enter(http))
         return;
-    int err = cake_store_stats(http->options.store, &now);
+    int err = cake__store_event_counts(http->options.store, &now);
     http_leave(http);
     uint64_t finished = now.sessions_finished - told->sessions_finished;
     uint64_t failed = now.sessions_failed - told->sessions_failed;

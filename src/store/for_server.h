@@ -1,0 +1,11 @@
+/* for_server.h declares what only the server needs from a store. */
+#ifndef CAKE_STORE_FOR_SERVER_H
+#define CAKE_STORE_FOR_SERVER_H
+
+#include <datacake/store.h>
+
+/* Works like cake_store_stats, but visits no keyspace, and sets only the counters of events, such as the finished
+ * sessions. The call blocks. */
+int cake__store_event_counts(cake_store_t *store, cake_store_stats_t *out);
+
+#endif
