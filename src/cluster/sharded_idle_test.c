@@ -117,10 +117,8 @@ static void a_new_node_ends_the_rest_of_the_planner(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(idle_copies_stay_current_without_polls),
-        cmocka_unit_test(a_digest_reveals_a_missed_write),
-        cmocka_unit_test(a_copy_that_is_cut_off_falls_behind),
-        cmocka_unit_test(an_older_version_gets_polls),
+        cmocka_unit_test(idle_copies_stay_current_without_polls),  cmocka_unit_test(a_digest_reveals_a_missed_write),
+        cmocka_unit_test(a_copy_that_is_cut_off_falls_behind),     cmocka_unit_test(an_older_version_gets_polls),
         cmocka_unit_test(a_new_node_ends_the_rest_of_the_planner),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
