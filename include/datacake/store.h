@@ -633,8 +633,8 @@ CAKE_API int cake_store_watch_shards(cake_store_t *store, const cake_shard_watch
 CAKE_API int cake_store_scan_local(cake_store_t *store, const char *keyspace, const uint32_t *shards, size_t count,
                                    const cake_scan_t *range, cake_doc_fn fn, void *arg);
 
-/* Stores the number of the shard that has this key. Any thread may call this function, and it never waits. Returns 0,
- * CAKE_EINVAL or CAKE_ECLOSED. */
+/* Stores the number of the shard that has this key. Any thread may call this function, and it sends no message.
+ * Returns 0, CAKE_EINVAL, CAKE_ECLOSED, or CAKE_ENOTJOINED if a new node does not know the keyspace yet. */
 CAKE_API int cake_store_shard_of(cake_store_t *store, const char *keyspace, cake_key_t key, uint32_t *shard);
 
 /* This struct says where a shard is. A node that is still copying the shard is not listed. */

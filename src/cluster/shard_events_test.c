@@ -492,6 +492,7 @@ static void a_local_scan_fails_until_the_node_knows_its_shards(void **state)
     cake_store_t *store = store_at(&voting, add_node(&voting));
     assert_int_equal(cake_store_scan_local(store, "ks", &(uint32_t){0}, 1, NULL, count_doc, &scanned),
                      CAKE_EUNAVAILABLE);
+    assert_int_equal(cake_store_shard_of(store, "ks", cake_key_str("key"), &(uint32_t){0}), CAKE_ENOTJOINED);
     voting_close(&voting);
 }
 

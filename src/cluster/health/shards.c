@@ -324,13 +324,14 @@ void cake__health_check_shards(cake__assessment_t *assessment)
     const cake_store_t *store = assessment->parts.store;
     if (store == NULL)
         return;
-    for (const cake__sharded_t *keyspace = store->sharded; keyspace != NULL; keyspace = keyspace->next) {
-        if (!cake__sharded_is_deleted(keyspace) && !assessment->is_for_readiness)
-            check_keyspace(assessment, keyspace);
-        else
+    const cake__sharded_t *first = assessment->is_for_readiness ? NULL : store->sharded;
+    for (const cake__sharded_t *keyspace = first; keyspace != NULL; keyspace = keyspace->next) {
+        if (cake__sharded_is_deleted(keyspace))
             check_deletion(assessment, keyspace);
+        else
+            check_keyspace(assessment, keyspace);
     }
-    if (store->sharded != NULL && !assessment->is_for_readiness)
+    if (first != NULL)
         check_obstacles(assessment);
     check_closure(assessment);
     check_start(assessment);

@@ -13,16 +13,24 @@ static int enter(cake_store_t *store, const char *keyspace, bool has_valid_argum
     return is_valid ? cake__store_enter(store) : CAKE_EINVAL;
 }
 
+/* A new node learns which keyspaces are sharded before it joins. */
+static int check_joined(void *store)
+{
+    return ((const cake_store_t *)store)->is_joined ? 0 : CAKE_ENOTJOINED;
+}
+
 int cake_store_shard_of(cake_store_t *store, const char *keyspace, cake_key_t key, uint32_t *shard)
 {
-    const int err = enter(store, keyspace, shard != NULL && key.len > 0 && key.len <= CAKE_KEY_MAX);
+    int err = enter(store, keyspace, shard != NULL && key.len > 0 && key.len <= CAKE_KEY_MAX);
     if (err != 0)
         return err;
+    if (cake__sharded_find(store, cake__slice_str(keyspace)) == NULL)
+        err = cake__store_run(store, check_joined, store);
     cake__sharded_t *sharded = cake__sharded_find(store, cake__slice_str(keyspace));
     const cake_slice_t bytes = cake__slice(key.data != NULL ? key.data : key.number, key.len);
     *shard = sharded == NULL ? 0 : cake__shard_of_record(sharded, bytes)->index;
     cake__store_leave(store);
-    return 0;
+    return err;
 }
 
 /* ---- The map ----------------------------------------------------------------------------------------------------- */
@@ -125,12 +133,6 @@ static int choose_shards(const cake__sharded_t *sharded, const uint32_t *shards,
     return 0;
 }
 
-/* A new node learns which keyspaces are sharded before it joins. */
-static int check_joined(void *store)
-{
-    return ((const cake_store_t *)store)->is_joined ? 0 : CAKE_EUNAVAILABLE;
-}
-
 int cake_store_scan_local(cake_store_t *store, const char *keyspace, const uint32_t *shards, size_t count,
                           const cake_scan_t *range, cake_doc_fn fn, void *arg)
 {
@@ -144,8 +146,10 @@ int cake_store_scan_local(cake_store_t *store, const char *keyspace, const uint3
         return err;
     if (cake__sharded_find(store, cake__slice_str(keyspace)) == NULL)
         err = cake__store_run(store, check_joined, store);
-    if (err == CAKE_EUNAVAILABLE)
+    if (err == CAKE_ENOTJOINED) {
+        err = CAKE_EUNAVAILABLE;
         (void)snprintf(why, sizeof why, "this node has not joined its cluster, and does not know its shards yet");
+    }
     cake__sharded_t *sharded = cake__sharded_find(store, cake__slice_str(keyspace));
     err = err != 0 ? err : choose_shards(sharded, shards, count, chosen);
     if (err == 0 && sharded != NULL)
