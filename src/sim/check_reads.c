@@ -117,11 +117,6 @@ static void check_local(cake__trial_t *trial, const cake__op_t *op, const cake__
                         (unsigned long long)found, (unsigned long long)before->hlc, was_live ? "live" : "dead");
 }
 
-void cake__check_scanned(cake__trial_t *trial, const cake__op_t *read, cake_hlc_t found)
-{
-    check_local(trial, read, &read->seen, &read->node->disk.seen[cake__place(read, 0)], found);
-}
-
 /* If neither a document nor a tombstone is found, there was a tombstone that all had, and that was purged. */
 static void check_majority(cake__trial_t *trial, const cake__op_t *op, bool is_found, cake_hlc_t found)
 {
@@ -131,6 +126,23 @@ static void check_majority(cake__trial_t *trial, const cake__op_t *op, bool is_f
                         "operation %u at %s read timestamp %llx, but %llx had already been acknowledged", op->number,
                         cake_consistency_name((cake_consistency_t)op->level), (unsigned long long)found,
                         (unsigned long long)op->key_floor);
+}
+
+static bool does_level_hold(const cake__trial_t *trial, const cake__op_t *op)
+{
+    if (op->level == CAKE_QUORUM)
+        return cake__do_quorums_hold(trial, op->keyspace);
+    return trial->shards != NULL
+               ? cake__do_local_quorums_hold(trial, cake__shard_of_key(trial, op->keyspace, op->keys[0]))
+               : cake__do_levels_hold(trial);
+}
+
+void cake__check_scanned(cake__trial_t *trial, const cake__op_t *read, cake_hlc_t found)
+{
+    check_local(trial, read, &read->seen, &read->node->disk.seen[cake__place(read, 0)], found);
+    if (read->has_barrier && read->key_floor != 0 &&
+        !cake__waive(trial, "unchecked-scanned-key", !does_level_hold(trial, read)))
+        check_majority(trial, read, found != 0, found);
 }
 
 void cake__check_read(cake__trial_t *trial, const cake__op_t *op, const cake_result_t *result)
@@ -145,11 +157,7 @@ void cake__check_read(cake__trial_t *trial, const cake__op_t *op, const cake_res
         cake__scenes_check_missing(trial, op);
     if (op->kind == CAKE__OP_GET)
         check_local(trial, op, &op->seen, &op->node->disk.seen[cake__place(op, 0)], found);
-    bool does_hold =
-        op->level == CAKE_QUORUM ? cake__do_quorums_hold(trial, op->keyspace) : cake__do_levels_hold(trial);
-    if (op->level != CAKE_QUORUM && trial->shards != NULL)
-        does_hold = cake__do_local_quorums_hold(trial, cake__shard_of_key(trial, op->keyspace, op->keys[0]));
-    if (op->kind == CAKE__OP_GET_AT && !cake__waive(trial, "unchecked-read", !does_hold))
+    if (op->kind == CAKE__OP_GET_AT && !cake__waive(trial, "unchecked-read", !does_level_hold(trial, op)))
         check_majority(trial, op, is_found, is_found ? found : result->timestamp);
 }
 

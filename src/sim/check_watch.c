@@ -1,7 +1,7 @@
 /* Checker "watch": a watch that begins with its store hears of every change once, in the order in which changes were
  * applied. So the stamps of each key grow, and the last one told is the last one written. In a
  * sharded keyspace, such a watch may miss or repeat changes, so only followers.c checks the order there. */
-#include "sim/sim.h"
+#include "sim/workloads/store_shards.h"
 
 void cake__check_change(cake__trial_node_t *node, const cake_change_t *change)
 {
@@ -10,6 +10,8 @@ void cake__check_change(cake__trial_node_t *node, const cake_change_t *change)
     trial->result->changes_told++;
     const cake_slice_t name = cake__slice_str(change->keyspace);
     if (trial->shards != NULL ? cake__is_of_kinds(name) || cake__is_of_redis(name) : cake__is_foreign(trial, name))
+        return;
+    if (strcmp(change->keyspace, CAKE__COPY_KEYSPACE) == 0)
         return;
     if (!cake__keyspace_parse(trial, name, &keyspace) || !cake__key_parse(trial, change->key, &key) ||
         key >= trial->plan.keys) {

@@ -10,6 +10,7 @@
 
 #define VALUE_HEAD 12u /* operation u32, item u32, length u32 */
 #define LAG_EVERY  8u  /* answers: finding out who lacks what is slow */
+#define PARTS_MAX  4u  /* A split write has keys of at most this many slots. */
 
 /* ---- keys and values ----------------------------------------------------------------------------------------------*/
 
@@ -182,8 +183,12 @@ static bool is_expected(const cake__op_t *op, int err)
         /* A voter of a shard rejects a forwarded request that arrives after its deadline. */
         return (trial->plan.pending_bytes != 0 || trial->shards != NULL) &&
                cake__excuse_store_unavailable(trial, op->issued_ns);
-    case CAKE_EUNCERTAIN:
-        return is_write(op) && !cake__has_run_locally(op) && cake__excuse_store_unavailable(trial, op->issued_ns);
+    case CAKE_EUNCERTAIN: /* While a keyspace changes its replica count, only some shards may reach a level. */
+        return is_write(op) && !cake__has_run_locally(op) &&
+               (cake__waive(trial, "error-with-too-few-replicas", op->parts > 0 && has_too_few_replicas(op)) ||
+                cake__excuse_store_unavailable(trial, op->issued_ns));
+    case CAKE_EVERSION:
+        return cake__waive(trial, "error-during-upgrade", op->has_barrier && cake__may_see_old_node(trial));
     default:
         return false;
     }
@@ -195,6 +200,14 @@ static void count(cake__trial_t *trial, const cake__op_t *op)
     result->writes_acked += op->state == CAKE__OP_ACKED;
     result->writes_refused += op->state == CAKE__OP_REFUSED;
     result->writes_unknown += op->state == CAKE__OP_UNKNOWN;
+}
+
+/* Returns whether the node may have used an unsharded keyspace, which the plan will hide. */
+static bool may_be_hidden(const cake__op_t *op)
+{
+    const cake_store_t *store = op->node->store;
+    return op->lacked_plan &&
+           (store->is_alone || (store->is_joined && store->sharded == NULL) || op->node->disk.has_hidden_rows);
 }
 
 static void on_done(const cake_result_t *result, void *arg)
@@ -219,11 +232,10 @@ static void on_done(const cake_result_t *result, void *arg)
     if (!is_expected(op, result->err))
         cake__violation(trial, "answers", "operation %u (%s) failed unexpectedly with %s", op->number,
                         kind_names[op->kind], cake_err_name(result->err));
-    if (op->lacked_plan && (node->store->is_alone || (node->store->is_joined && node->store->sharded == NULL) ||
-                            node->disk.has_hidden_rows)) {
+    if (may_be_hidden(op)) {
         if (is_write(op) && op->state == CAKE__OP_ACKED && op->level != CAKE_NONE && cake__writer_of(op) == node)
             cake__check_acked(trial, op);
-        op->state = CAKE__OP_UNKNOWN; /* The node has used an unsharded keyspace, which the plan will hide. */
+        op->state = CAKE__OP_UNKNOWN;
         op->timestamp = 0;
     } else if (!is_write(op)) {
         cake__check_read(trial, op, result);
@@ -475,11 +487,16 @@ static void scan(cake__trial_t *trial, cake__trial_node_t *node, cake__op_t *op)
         reads[key] = memcpy(cake__sim_alloc(size_of(op)), op, size_of(op));
         reads[key]->keys[0] = (uint16_t)key;
         note_seen(reads[key]);
+        reads[key]->key_floor = cake__floor_of_read(trial, reads[key]);
     }
     trial->result->scans++;
     node->waiting++;
-    op->err = cake_store_scan(node->store, keyspace, &scanning.range, on_scanned, &scanning);
+    op->err = op->has_barrier ? cake_store_scan_at(node->store, keyspace, &scanning.range,
+                                                   (cake_consistency_t)op->level, on_scanned, &scanning, NULL, 0)
+                              : cake_store_scan(node->store, keyspace, &scanning.range, on_scanned, &scanning);
     node->waiting--;
+    for (uint32_t key = 0; may_be_hidden(op) && key < keys; key++)
+        reads[key]->key_floor = 0;
     op->state = op->err == 0 ? CAKE__OP_ACKED : CAKE__OP_REFUSED;
     cake__note_of(node, CAKE__MARK_NONE, "scan #%u completes: %s", op->number,
                   op->err == 0 ? "ok" : cake_err_name(op->err));
@@ -583,11 +600,114 @@ static void travel(cake__trial_t *trial, cake__trial_node_t *node, cake__op_t *o
         op->node_floor = cake__max_u64(op->node_floor, told);
 }
 
+/* ---- Split writes ---------------------------------------------------------------------------------------------------
+ * A write with may_split is atomic only within each slot, so the checkers see one operation for each slot. */
+
+static void end_as_unknown(cake__op_t *part, int err)
+{
+    part->state = CAKE__OP_UNKNOWN;
+    part->err = err;
+    part->done_ns = cake__world_now_ns(part->trial->world);
+    count(part->trial, part);
+}
+
+/* The result has only the latest timestamp, so the disks supply that of each part. They cannot supply it if a later
+ * write in the same batch has replaced the part, or if the part may have run twice. */
+static void end_part(cake__op_t *part, const cake_result_t *result)
+{
+    if (result->err != 0 || part->first_stamp == 0 || part->met_full_disk) {
+        end_as_unknown(part, result->err);
+        if (result->err == 0)
+            cake__check_part_replaced(part->trial, part);
+        return;
+    }
+    cake_result_t own = *result;
+    own.timestamp = part->first_stamp + (part->count - 1u) * CAKE__STAMP_CLASSES;
+    if (own.timestamp > result->timestamp)
+        cake__violation(part->trial, "clock", "operation %u has a later timestamp than its split write", part->number);
+    on_done(&own, part);
+}
+
+static void on_split_done(const cake_result_t *result, void *arg)
+{
+    const cake__op_t *first = arg;
+    cake__note_of(first->node, CAKE__MARK_NONE, "split write #%u completes: %s", first->number,
+                  result->err == 0 ? "ok" : result->message);
+    if (first->state != CAKE__OP_PENDING)
+        cake__violation(first->trial, "answers", "operation %u completed twice", first->number);
+    if (!is_expected(first, result->err))
+        cake__violation(first->trial, "answers", "split write %u failed unexpectedly with %s", first->number,
+                        cake_err_name(result->err));
+    for (uint32_t i = 0; i < first->parts; i++)
+        end_part(first->trial->ops[first->number + i], result);
+}
+
+/* Adds operations for further slots after the first one, and returns the number of all parts. */
+static uint8_t draw_parts(cake__trial_t *trial, const cake__op_t *first)
+{
+    uint8_t parts = 1;
+    for (unsigned tries = 1; tries < PARTS_MAX; tries++) {
+        cake__op_t drawn = {0};
+        bool is_new = true;
+        draw_keys(trial, &drawn, 1 + (uint32_t)cake__below(trial, CAKE__TRIAL_DRAW_SHARDS, 3));
+        for (unsigned i = 0; i < parts; i++)
+            is_new &= trial->key_slots[trial->ops[first->number + i]->keys[0]] != trial->key_slots[drawn.keys[0]];
+        if (!is_new)
+            continue;
+        cake__op_t *part = cake__op_new(trial, first->node);
+        part->level = first->level;
+        part->keyspace = first->keyspace;
+        part->count = drawn.count;
+        memcpy(part->keys, drawn.keys, sizeof part->keys);
+        parts++;
+    }
+    return parts;
+}
+
+static void ask_split(cake__trial_t *trial, cake__op_t *first)
+{
+    cake_edit_t edits[PARTS_MAX * CAKE__OP_ITEMS_MAX];
+    char keyspace[32], texts[CAKE_COUNT_OF(edits)][64];
+    const size_t most = trial->plan.max_value_bytes + VALUE_HEAD;
+    const uint8_t parts = draw_parts(trial, first);
+    uint8_t *values = cake__sim_alloc(most * parts * CAKE__OP_ITEMS_MAX);
+    size_t total = 0;
+    for (uint32_t i = 0; i < parts; i++) {
+        cake__op_t *part = trial->ops[first->number + i];
+        part->parts = parts;
+        note_state(part);
+        for (uint32_t item = 0; item < part->count; item++, total++)
+            edits[total] = (cake_edit_t){
+                .key = cake_key_bytes(texts[total], cake__key_text(trial, part->keys[item], texts[total])),
+                .value = values + total * most,
+                .len = make_value(part, item, values + total * most)};
+    }
+    const cake_write_options_t options = {
+        .size = sizeof options, .level = (cake_consistency_t)first->level, .may_split = true};
+    trial->result->writes_asked += total;
+    cake__keyspace_name(first->keyspace, keyspace);
+    cake__note_of(first->node, CAKE__MARK_NONE, "split write #%u of %u parts in %s at %s", first->number, parts,
+                  keyspace, cake_consistency_name(options.level));
+    const int err = cake_store_write_async(first->node->store, keyspace, edits, total, &options, on_split_done, first);
+    cake__free(&cake__libc_alloc, values);
+    if (err != 0)
+        on_split_done(&(cake_result_t){.err = err, .message = cake_strerror(err)}, first);
+}
+
+/* ---- Random requests --------------------------------------------------------------------------------------------- */
+
 void cake__ask_store(cake__trial_node_t *node)
 {
     cake__trial_t *trial = node->trial;
     cake__op_t *op = cake__op_new(trial, node);
     draw_op(trial, op);
+    if (trial->shards != NULL && op->kind == CAKE__OP_SCAN)
+        op->has_barrier = op->level != CAKE_NONE && cake__below(trial, CAKE__TRIAL_DRAW_SHARDS, 3) != 0;
+    if (trial->shards != NULL && op->kind == CAKE__OP_PUT && node->store->sharded != NULL &&
+        cake__below(trial, CAKE__TRIAL_DRAW_SHARDS, 100) < trial->shards->split_share) {
+        ask_split(trial, op);
+        return;
+    }
     if (op->kind == CAKE__OP_PUT && op->count > 1) /* a third of them deletes, too */
         op->deletes = (uint8_t)(cake__below(trial, CAKE__TRIAL_DRAW_ADDED, 3) == 0
                                     ? cake__below(trial, CAKE__TRIAL_DRAW_ADDED, (1u << op->count) - 1)

@@ -56,6 +56,8 @@ static cake__version_t draw_version(const cake__trial_node_t *node)
     const cake__trial_t *trial = node->trial;
     uint64_t drawn = cake__mix64(trial->seed ^ (uint64_t)node->id << 32 ^ node->starts);
     cake__version_t own = cake__version_own();
+    if (cake__is_old_node(node))
+        return cake__old_version();
     if (cake__lacks_settings(node))
         own.features &= ~(UINT64_C(1) << CAKE__FEATURE_SETTINGS);
     return trial->plan.has_versions && (drawn & 1) != 0 ? CAKE__VERSION_RELEASED : own;

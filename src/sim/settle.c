@@ -321,6 +321,7 @@ void cake__settle(cake__trial_t *trial)
     cake__check_kinds(trial);
     cake__check_told(trial);
     cake__check_redis(trial);
+    cake__keyspace_copy_check(trial);
     cake__run_fold_incident(trial);
     if (!has_checked_workload(trial))
         return;

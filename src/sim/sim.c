@@ -122,6 +122,7 @@ static void run_phases(cake__trial_t *trial)
     cake__kinds_start(trial);
     cake__redis_start(trial);
     cake__trial_groups_start(trial);
+    cake__keyspace_copy_run(trial);
     cake__world_run_until(world, is_failed, trial, trial->chaos_ends_ns);
     heal(trial);
 }
@@ -187,7 +188,7 @@ static void free_trial(cake__trial_t *trial)
     cake__free(&cake__libc_alloc, trial->deleted);
     cake__free(&cake__libc_alloc, trial->key_ids);
     cake__free(&cake__libc_alloc, trial->key_slots);
-    cake__free(&cake__libc_alloc, trial->shards);
+    cake__store_shards_free(trial);
     cake__free(&cake__libc_alloc, trial);
 }
 

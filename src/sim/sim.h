@@ -289,6 +289,8 @@ typedef struct cake__op {
     bool met_full_disk; /* A disk has refused the write with CAKE_ENOSPC, so another voter may repeat it. */
     bool lacked_plan;   /* Its node was new, and did not know that the keyspace is sharded. */
     bool is_forfeited;  /* The write may be missing, because a simulated loss of disks or a restore discarded it. */
+    bool has_barrier;   /* The scan uses its level. */
+    uint8_t parts;      /* Unless this number is 0, a split write consists of so many operations in a row. */
     uint16_t keys[CAKE__OP_ITEMS_MAX];
     uint32_t starts; /* of the node */
     int err;

@@ -225,3 +225,24 @@ void cake__check_forwarded_order(cake__trial_t *trial)
         }
     }
 }
+
+static bool has_later_write(const cake__trial_t *trial, const cake__op_t *part, uint32_t item)
+{
+    const size_t place = cake__place(part, item);
+    for (uint32_t i = 0; i < trial->node_count; i++) {
+        const cake__disk_t *disk = &trial->nodes[i]->disk;
+        const cake_hlc_t before = i < part->disk_count && item == 0 ? part->seen_by[i].hlc : 0;
+        if (cake__max_u64(disk->seen[place].hlc, disk->erased[place].hlc) > before)
+            return true;
+    }
+    return false;
+}
+
+void cake__check_part_replaced(cake__trial_t *trial, const cake__op_t *part)
+{
+    for (uint32_t item = 0; !part->was_seen && cake__do_levels_hold(trial) && item < part->count; item++) {
+        if (!has_later_write(trial, part, item))
+            cake__violation(trial, "acknowledged", "operation %u of an acknowledged split write is on no disk",
+                            part->number);
+    }
+}

@@ -93,6 +93,8 @@ void cake__store_shards_plan(cake__trial_t *trial)
     all->resize_ms = below(trial, 8) == 0 ? 0 : 500 + below(trial, 4000);
     all->aim_share = below(trial, 3) * 15;
     all->replace_after_ms = below(trial, 2) == 0 ? 0 : 500 + below(trial, 8000);
+    all->split_share = below(trial, 3) * 10;
+    cake__upgrade_plan(trial);
     for (uint32_t i = 0; i < plan->keyspaces; i++) {
         char name[32];
         cake__keyspace_name(i, name);
@@ -136,6 +138,13 @@ void cake__store_shards_create(cake__trial_t *trial)
     }
 }
 
+void cake__store_shards_free(cake__trial_t *trial)
+{
+    if (trial->shards != NULL)
+        cake__free(&cake__libc_alloc, trial->shards->copy.floors);
+    cake__free(&cake__libc_alloc, trial->shards);
+}
+
 void cake__store_shards_report(cake__trial_t *trial)
 {
     const struct cake__trial_shards *all = trial->shards;
@@ -145,9 +154,10 @@ void cake__store_shards_report(cake__trial_t *trial)
                  all->spaces[i].shard_count, all->spaces[i].replicas);
     if (all != NULL)
         snprintf(text + strlen(text), sizeof trial->result->faults - strlen(text),
-                 "%s; %u moves, %u of them during the faults, %u canceled",
-                 cake__has_operator_workload(trial) ? ", an operator" : "", (unsigned)all->moves,
-                 (unsigned)all->moves_in_faults, (unsigned)all->canceled_moves);
+                 "%s%s%s; %u moves, %u of them during the faults, %u canceled",
+                 cake__has_operator_workload(trial) ? ", an operator" : "", all->has_upgrade ? ", nodes of 0.4.0" : "",
+                 all->copy.attempts > 0 ? ", a copy" : "", (unsigned)all->moves, (unsigned)all->moves_in_faults,
+                 (unsigned)all->canceled_moves);
 }
 
 /* ---- Lookups ----------------------------------------------------------------------------------------------------- */
@@ -221,6 +231,8 @@ bool cake__has_run_locally(const cake__op_t *op)
     const cake__trial_t *trial = op->trial;
     if (trial->shards == NULL)
         return true;
+    if (op->has_barrier || op->parts > 0) /* Another voter takes over if a barrier fails, or if a part is refused. */
+        return false;
     const cake__observed_shard_t *shard = cake__shard_of_key(trial, op->keyspace, op->keys[0]);
     const bool may_pass_on =
         trial->plan.pending_bytes != 0 || cake__world_has_had_fault(trial->world, CAKE__FAULT_ALLOC, op->issued_ns) ||
@@ -347,7 +359,8 @@ static void observe(cake__trial_node_t *node, const cake__store_shard_t *local)
 {
     cake__observed_shard_t *shard = cake__observed_shard(node->trial, cake__slice_str(local->name));
     const uint64_t now_ns = cake__world_now_ns(node->trial->world);
-    if (shard == NULL) /* The scratch keyspace has no clients. */
+    cake__check_upgrade(node, local->keyspace);
+    if (shard == NULL) /* The scratch keyspace and the target of a copy have no clients. */
         return;
     uint64_t *until_ns = &shard->voter_until_ns[node->id - 1];
     if (cake__shard_is_local(local) && *until_ns != CAKE_NEVER)

@@ -1,6 +1,9 @@
 /* store_shards.h is the built-in workload that tests the sharded keyspaces of the store.
  *
  *   store_shards.c        draws and creates the keyspaces, follows their layouts, and causes moves
+ *   keyspace_changes.c    changes replica counts, and deletes a keyspace
+ *   keyspace_copy.c       copies a keyspace under writes, and checks the target
+ *   store_upgrade.c       starts nodes as version 0.4.0, and upgrades them
  *   check_store_shards.c  checks the copies of acknowledged writes, and the placement after the faults
  *
  * The clients and their checkers are those of the default workload (clients.c, kinds.h and redis.h), or those of
@@ -8,6 +11,7 @@
 #ifndef CAKE_SIM_WORKLOADS_STORE_SHARDS_H
 #define CAKE_SIM_WORKLOADS_STORE_SHARDS_H
 
+#include <datacake/backup.h>
 #include <datacake/cluster.h>
 
 #include "sim/sim.h"
@@ -17,6 +21,7 @@
 #define CAKE__SPACE_SHARDS_MAX   6u
 #define CAKE__SHARDED_NODES_MAX  12u
 #define CAKE__WITNESS_KEYSPACE   "witness" /* The clients of a catastrophe use this keyspace. */
+#define CAKE__COPY_KEYSPACE      "copy"    /* This keyspace is the target of keyspace_copy.c. */
 
 typedef struct cake__observed_shard {
     struct cake__observed_space *space;
@@ -36,10 +41,24 @@ typedef struct cake__observed_space {
     cake__observed_shard_t shards[CAKE__SPACE_SHARDS_MAX];
 } cake__observed_space_t;
 
+typedef struct cake__trial_copy {
+    cake_copy_options_t options;
+    uint32_t source;    /* This is the number of the source keyspace. */
+    uint32_t attempts;  /* The run has no copy if this number is 0. */
+    uint64_t cancel_ns; /* The running attempt is canceled at this time. */
+    bool is_done;
+    bool is_exact;      /* The source was idle during the attempt that has succeeded. */
+    cake_hlc_t *floors; /* A quorum had acknowledged these timestamps of the keys before the first attempt. */
+} cake__trial_copy_t;
+
 struct cake__trial_shards {
     bool is_created;
     bool has_changes; /* An operator changes and deletes keyspaces (keyspace_changes.c). */
     bool has_watches; /* Every node watches all keyspaces, which is too costly for most runs. */
+    bool has_upgrade; /* Some nodes start as version 0.4.0. */
+    uint8_t old_starts[CAKE__TRIAL_NODES_MAX]; /* So many starts of each node are of version 0.4.0. */
+    uint32_t split_share;                      /* This percentage of the puts has keys in several slots. */
+    cake__trial_copy_t copy;
     uint32_t space_count;
     cake__observed_space_t spaces[CAKE__SHARDED_SPACES_MAX + CAKE__KIND_SPACES + 1];
     uint32_t resize_ms;        /* This is the mean time between two changes of a node's capacity, or 0. */
@@ -64,6 +83,21 @@ void cake__keyspace_changes_start(cake__trial_t *trial);
 /* Takes the replica counts from the plan, and returns whether every change and every deletion has finished. */
 bool cake__keyspace_changes_have_ended(cake__trial_t *trial, char *why, size_t size);
 
+/* ---- keyspace_copy.c. Time passes in these functions, and they do nothing in other workloads. ---- */
+
+void cake__keyspace_copy_run(cake__trial_t *trial);   /* Makes the first attempt during the faults of some runs. */
+void cake__keyspace_copy_check(cake__trial_t *trial); /* Finishes the copy after the recovery, and reads the target. */
+
+/* ---- store_upgrade.c ---- */
+
+void cake__upgrade_plan(cake__trial_t *trial);
+bool cake__is_old_node(const cake__trial_node_t *node); /* Returns whether its latest start was of version 0.4.0. */
+cake__version_t cake__old_version(void);
+/* Returns whether any node may still believe that a replica has version 0.4.0. */
+bool cake__may_see_old_node(const cake__trial_t *trial);
+/* Checks that the node's plan has no change of the keyspace that a replica of version 0.4.0 could not read. */
+void cake__check_upgrade(cake__trial_node_t *node, const cake__sharded_t *keyspace);
+
 /* ---- store_shards.c. The functions of the first group do nothing in other workloads. ---- */
 
 void cake__store_shards_new(cake__trial_t *trial); /* Runs before the plan is drawn. */
@@ -73,6 +107,7 @@ void cake__store_shards_start(cake__trial_t *trial);  /* The faults are beginnin
 void cake__store_shards_heal(cake__trial_t *trial);
 void cake__store_shards_open(cake__trial_node_t *node);
 void cake__store_shards_report(cake__trial_t *trial);
+void cake__store_shards_free(cake__trial_t *trial);
 /* Forgets the layouts and the erased copies, because the nodes with the newest layouts and copies may be gone. */
 void cake__store_shards_forget(cake__trial_t *trial);
 /* Returns the fewest replicas that any shard has or may have had, or UINT32_MAX if no keyspace is sharded. */
@@ -103,5 +138,7 @@ void cake__check_majorities(cake__trial_t *trial, const cake__observed_shard_t *
 bool cake__are_shards_placed(cake__trial_t *trial, char *why, size_t size);
 void cake__check_no_foreign_shard(cake__trial_node_t *node);
 void cake__check_forwarded_order(cake__trial_t *trial);
+/* Checks that a part of an acknowledged split write has reached a disk, or that later writes have replaced it. */
+void cake__check_part_replaced(cake__trial_t *trial, const cake__op_t *part);
 
 #endif
