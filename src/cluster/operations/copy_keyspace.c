@@ -264,8 +264,9 @@ static int open_target(copy_t *copy, uint64_t records, verdict_t verdict)
 {
     static const char *const endings[] = {
         [VERIFIED] = ", and verified them",
-        [STILL_CHANGING] = ", but the source is still changing, so the copy lacks its latest writes; to switch clients "
-                           "without a loss, copy with --until-idle",
+        [STILL_CHANGING] =
+            (", but the source is still changing, so the copy lacks its latest writes; to switch clients "
+             "without a loss, copy with --until-idle"),
         [DIFFERENT] = ", but the source has changed meanwhile, so the copy may differ"};
     cake__transfer_t *transfer = &copy->transfer;
     if (verdict == DIFFERENT && !copy->options.confirm)
