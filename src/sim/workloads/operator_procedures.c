@@ -330,15 +330,36 @@ static void dispute_replicas(cake__operator_run_t *run)
 
 /* ---- Recovery ---------------------------------------------------------------------------------------------------- */
 
+/* A holder may be a learner, or a replica that has just been removed. The function therefore returns the holders that
+ * vote in every reported configuration, and stores the size of the smallest configuration in *fewest. */
+static uint64_t find_voters(const cake__observed_group_t *group, uint32_t *fewest)
+{
+    uint64_t common = group->holders;
+    *fewest = (uint32_t)__builtin_popcountll(common);
+    for (uint64_t rest = group->holders; rest != 0; rest &= rest - 1) {
+        const cake_group_state_t *state = &group->states[__builtin_ctzll(rest)];
+        uint64_t voters = 0;
+        for (size_t i = 0; i < state->member_count; i++)
+            voters |= (uint64_t)state->members[i].is_voter << (state->members[i].node_id - 1);
+        if (__builtin_popcountll(voters) < 2 || (common & voters) == 0) /* The report is empty or long outdated. */
+            continue;
+        common &= voters;
+        *fewest = (uint32_t)cake__min_u64(*fewest, (uint64_t)__builtin_popcountll(voters));
+    }
+    return common;
+}
+
 /* One replica of the database survives, but no majority does. Returns the set of the lost nodes. */
 static uint64_t lose_majority(cake__operator_run_t *run)
 {
     cake__trial_t *trial = run->trial;
-    const uint64_t holders = cake__observed_group(trial, CAKE_REDIS_GROUP)->holders;
+    const cake__observed_group_t *group = cake__observed_group(trial, CAKE_REDIS_GROUP);
+    uint32_t fewest_voters;
+    const uint64_t holders = group->holders, voters = find_voters(group, &fewest_voters);
     cake__trial_node_t *survivor = draw_member(run);
-    while ((holders >> (survivor->id - 1) & 1) == 0)
+    while ((voters >> (survivor->id - 1) & 1) == 0)
         survivor = draw_member(run);
-    uint32_t spare_replicas = (uint32_t)__builtin_popcountll(holders) / 2 - 1;
+    uint32_t spare_replicas = fewest_voters / 2 - 1;
     uint64_t lost = 0;
     CAKE__MEMBERS_FOR_EACH(node, trial)
     {
