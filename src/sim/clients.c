@@ -188,7 +188,7 @@ static bool is_expected(const cake__op_t *op, int err)
                (cake__waive(trial, "error-with-too-few-replicas", op->parts > 0 && has_too_few_replicas(op)) ||
                 cake__excuse_store_unavailable(trial, op->issued_ns));
     case CAKE_EVERSION:
-        return cake__waive(trial, "error-during-upgrade", op->has_barrier && cake__may_see_old_node(trial));
+        return op->has_barrier && cake__excuse_old_version(trial, op->issued_ns);
     default:
         return false;
     }

@@ -93,8 +93,8 @@ void cake__keyspace_copy_check(cake__trial_t *trial); /* Finishes the copy after
 void cake__upgrade_plan(cake__trial_t *trial);
 bool cake__is_old_node(const cake__trial_node_t *node); /* Returns whether its latest start was of version 0.4.0. */
 cake__version_t cake__old_version(void);
-/* Returns whether any node may still believe that a replica has version 0.4.0. */
-bool cake__may_see_old_node(const cake__trial_t *trial);
+/* Returns whether a replica of version 0.4.0 explains CAKE_EVERSION for a request, and counts a waiver. */
+bool cake__excuse_old_version(const cake__trial_t *trial, uint64_t sent_ns);
 /* Checks that the node's plan has no change of the keyspace that a replica of version 0.4.0 could not read. */
 void cake__check_upgrade(cake__trial_node_t *node, const cake__sharded_t *keyspace);
 

@@ -33,10 +33,15 @@ cake__version_t cake__old_version(void)
     return (cake__version_t){cake__version_own().features & known, "0.4.0"};
 }
 
-/* The news of an upgrade may not arrive before the faults have ended. */
-bool cake__may_see_old_node(const cake__trial_t *trial)
+/* An upgrade is a restart, and further faults may delay the news of it. */
+bool cake__excuse_old_version(const cake__trial_t *trial, uint64_t sent_ns)
 {
-    return trial->shards != NULL && trial->shards->has_upgrade;
+    if (trial->shards == NULL || !trial->shards->has_upgrade)
+        return false;
+    bool has_old_node = false;
+    for (uint32_t i = 0; i < trial->first_count; i++)
+        has_old_node |= cake__is_old_node(trial->nodes[i]);
+    return cake__waive(trial, "error-of-old-version", has_old_node) || cake__excuse_unavailable(trial, sent_ns);
 }
 
 void cake__check_upgrade(cake__trial_node_t *node, const cake__sharded_t *keyspace)
