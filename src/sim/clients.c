@@ -701,8 +701,12 @@ void cake__ask_store(cake__trial_node_t *node)
     cake__trial_t *trial = node->trial;
     cake__op_t *op = cake__op_new(trial, node);
     draw_op(trial, op);
-    if (trial->shards != NULL && op->kind == CAKE__OP_SCAN)
-        op->has_barrier = op->level != CAKE_NONE && cake__below(trial, CAKE__TRIAL_DRAW_SHARDS, 3) != 0;
+    /* A scan blocks its thread, and an operator may destroy the node at any time. */
+    if (trial->shards != NULL && !cake__has_operator_workload(trial) && op->kind == CAKE__OP_GET_AT &&
+        op->level != CAKE_NONE && cake__below(trial, CAKE__TRIAL_DRAW_SHARDS, 2) == 0) {
+        op->kind = CAKE__OP_SCAN;
+        op->has_barrier = true;
+    }
     if (trial->shards != NULL && op->kind == CAKE__OP_PUT && node->store->sharded != NULL &&
         cake__below(trial, CAKE__TRIAL_DRAW_SHARDS, 100) < trial->shards->split_share) {
         ask_split(trial, op);
