@@ -204,7 +204,12 @@ void cake__serve_keys(cake__forwarded_t *request, void *arg)
     cake__keyed_call_t call = {.kind = (cake__forward_kind_t)(cake__get_u8(&reader) % CAKE__FORWARD_KINDS)};
     call.level = cake__forwarded_level(request, (cake_consistency_t)(cake__get_u8(&reader) % (CAKE_ALL + 1)));
     call.ttl_ms = cake__get_varint(&reader);
-    call.count = (size_t)cake__min_u64(cake__get_varint(&reader), CAKE__MANY_MAX);
+    const uint64_t count = cake__get_varint(&reader);
+    if (count > CAKE__MANY_MAX || count > cake__reader_left(&reader)) {
+        cake__forwarded_refuse(request, CAKE_EPARSE);
+        return;
+    }
+    call.count = (size_t)count;
     cake_key_t *keys = cake__calloc(alloc, call.count + 1, sizeof *keys);
     for (size_t i = 0; keys != NULL && i < call.count; i++) {
         const cake_slice_t key = cake__get_string(&reader, CAKE_KEY_MAX);
