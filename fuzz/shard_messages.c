@@ -166,15 +166,17 @@ static bool has_reply(void *arg)
     return ((const cluster_t *)arg)->has_reply;
 }
 
-/* An input reaches thousands of edges, so libFuzzer's entropic schedule would take most of the time. */
+/* An input reaches thousands of edges, so libFuzzer's entropic schedule would take most of the time. The cluster keeps
+ * memory between inputs, so the search for leaks after each input would be as costly. */
 int LLVMFuzzerInitialize(int *argc, char ***argv)
 {
-    static char option[] = "-entropic=0";
+    static char schedule[] = "-entropic=0", leaks[] = "-detect_leaks=0";
     static char **arguments;
-    arguments = calloc((size_t)*argc + 2, sizeof *arguments);
+    arguments = calloc((size_t)*argc + 3, sizeof *arguments);
     CAKE_ASSERT(arguments != NULL);
     memcpy(arguments, *argv, (size_t)*argc * sizeof *arguments);
-    arguments[(*argc)++] = option;
+    arguments[(*argc)++] = schedule;
+    arguments[(*argc)++] = leaks;
     *argv = arguments;
     return 0;
 }
