@@ -26,7 +26,9 @@ uint64_t cake__value_expires_ms(const cake__value_t *value)
 
 cake_slice_t cake__value_plain(const cake__value_t *value)
 {
-    size_t head = value->expires ? cake__deadline_len(value->value) : 0;
+    if (!value->expires) /* The data of an empty value may be NULL, which allows no arithmetic. */
+        return value->value;
+    const size_t head = cake__deadline_len(value->value);
     return cake__slice((const uint8_t *)value->value.data + head, value->value.len - head);
 }
 
