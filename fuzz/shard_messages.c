@@ -22,7 +22,7 @@
 #define STEP_NS        100000u
 #define KEYSPACE       "ks"
 
-static const char *const methods[] = {"forward", "poll", "plan", "survey", "sizes", "signal", "read"};
+static const char *const methods[] = {"forward", "poll", "plan", "survey", "sizes", "signal", "read", "digest"};
 
 typedef struct {
     cake__world_t *world;

@@ -203,7 +203,8 @@ typedef struct cake_copy_options {
  *
  * Clients may keep writing to the source, and the copy applies their changes until it ends. If the source is idle then,
  * which idle_ms ensures, the call verifies that both keyspaces are equal. Otherwise, the copy still has every write
- * that was acknowledged before the call, except that a counter which changes at the end can have a wrong value.
+ * that a quorum had acknowledged before the call, except that a counter which changes at the end can have a wrong
+ * value.
  *
  * If both names are equal, the call moves the documents that this node stored before it knew that the keyspace is
  * sharded. The keyspace keeps serving.

@@ -326,7 +326,7 @@ class Node:
         """Copy a keyspace into a new or empty sharded keyspace, with its counters, collections and TTLs.
 
         The target rejects all requests until the copy has finished. After an exception, repeat the call. The source may
-        keep changing, and the copy has at least every write that was acknowledged before the call.
+        keep changing, and the copy has at least every write that a quorum had acknowledged before the call.
 
         :param shards: The number of shards of a new target. Default: 64.
         :param replicas: The number of replicas of a new target. Default: 3.
