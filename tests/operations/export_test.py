@@ -26,7 +26,7 @@ def test_an_export_reads_a_quorum_unless_told_otherwise(cluster):
     for keyspace in "plain", "sharded":
         assert first.put(keyspace, "a", b"1", "all").status == 200
         assert exported(third, keyspace, "--prefix", "a") == expected
-    assert first.ask("GET", "/kv/plain?consistency=all").status == 400
+    assert first.ask("GET", "/kv/plain?consistency=most").status == 400
 
     second.stop()
     third.stop()

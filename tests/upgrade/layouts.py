@@ -20,6 +20,9 @@ GROWN: dict[str, str] = {
     "cake_redis_shard_check": "callbacks get a pointer to one",
     "cake_redis_usage": "the library owns the only one, and a callback gets a pointer to it",
     "cake_result": "cake_store_last_failure; callbacks get a pointer to one",
+    "cake_shard_host": "the library allocates it, and cake_shards_t has only pointers to it",
+    "cake_shard_status": "the library allocates it, and cake_shards_t has only pointers to it",
+    "cake_sharded_keyspace": "the library allocates it, and cake_shards_t has only pointers to it",
 }
 
 Row = tuple[int, str]  # offset, and type with name; members of members are indented
