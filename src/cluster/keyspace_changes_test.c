@@ -138,12 +138,12 @@ static void a_paused_change_moves_nothing_and_blocks_the_next_change(void **stat
     sharded_open(&voting, 4, SHARDS, 2, NULL);
     fill(&voting, 0, KEYS);
     expect(&voting, (cake_cluster_operation_t){.action = CAKE_CLUSTER_PAUSE_MOVES}, 0, "");
-    expect(&voting, alter(4), 0, "are moving to");
+    expect(&voting, alter(4), 0, "but moves are paused");
     assert_int_equal(count_rows(&voting), 2 * KEYS);
     cake_cluster_operation_t next = alter(3);
     assert_true(expect(&voting, next, CAKE_ECONFLICT, "still moving"));
     next.confirm = true;
-    expect(&voting, next, 0, "are moving to");
+    expect(&voting, next, 0, "but moves are paused");
     expect(&voting, (cake_cluster_operation_t){.action = CAKE_CLUSTER_RESUME_MOVES}, 0, "");
     assert_int_equal(count_rows(&voting), 3 * KEYS);
     voting_close(&voting);
@@ -202,6 +202,46 @@ static void a_shard_keeps_its_replicas_until_the_new_data_center_is_up(void **st
     voting_close(&voting);
 }
 
+static void a_new_data_center_takes_no_replica_from_the_old_one(void **state)
+{
+    static const char *const centers[] = {"east", "east", "east", "west", "west", "west", "west"};
+    static const cake_data_center_replicas_t both[] = {{"east", 3}, {"west", 3}};
+    voting_t voting = {0};
+    sharded_open(&voting, 7, 16, 3, centers);
+    fill(&voting, 0, KEYS);
+    await_placement(&voting);
+    expect(&voting, alter_quotas(both, 1), 0, "");
+    assert_int_equal(rows_in(&voting, "east"), 3 * KEYS);
+    assert_false(has_finding(&voting, "failure_domain"));
+    expect(&voting, alter_quotas(both, 2), 0, "are moving to");
+    for (const cake__sharded_t *keyspace = sharded_at(&voting, 1); keyspace->definition.is_resizing;
+         pass_ms(&voting, 5)) {
+        for (unsigned i = 0; i < keyspace->definition.shard_count; i++)
+            assert_true(cake__shard_is_voter(&sharded_at(&voting, 1 + i % 3)->shards[i]));
+    }
+    assert_int_equal(count_rows(&voting), 6 * KEYS);
+    voting_close(&voting);
+}
+
+static void the_nodes_of_a_lost_data_center_are_removed_one_at_a_time(void **state)
+{
+    static const char *const centers[] = {"east", "east", "east", "east", "east", "north", "north"};
+    static const cake_data_center_replicas_t both[] = {{"east", 3}, {"north", 2}};
+    voting_t voting = {0};
+    sharded_open(&voting, 7, SHARDS, 3, centers);
+    fill(&voting, 0, KEYS);
+    expect(&voting, alter_quotas(both, 2), 0, "");
+    assert_int_equal(count_rows(&voting), 5 * KEYS);
+    crash(&voting, 6);
+    crash(&voting, 7);
+    pass_ms(&voting, 15000);
+    for (uint16_t id = 6; id <= 7; id++)
+        expect(&voting, (cake_cluster_operation_t){.action = CAKE_CLUSTER_FORGET, .node_id = id, .timeout_ms = 30000},
+               0, "");
+    assert_int_equal(count_rows(&voting), 3 * KEYS);
+    voting_close(&voting);
+}
+
 /* ---- Deletions --------------------------------------------------------------------------------------------------- */
 
 static void a_deletion_frees_the_name_and_spares_the_other_keyspaces(void **state)
@@ -223,6 +263,16 @@ static void a_deletion_frees_the_name_and_spares_the_other_keyspaces(void **stat
     assert_int_equal(get(&voting, 2, name_of(0).text), CAKE_ENOTFOUND);
     assert_int_equal(put_text(&voting.cluster, 2, "ordinary", "v", CAKE_ALL), 0);
     assert_int_equal(count_rows(&voting), 3 + 5);
+    voting_close(&voting);
+}
+
+static void a_keyspace_that_is_deleted_right_after_its_creation_stays_deleted(void **state)
+{
+    voting_t voting = {0};
+    sharded_open(&voting, 3, SHARDS, 3, NULL);
+    expect(&voting, deletion, 0, "is deleted");
+    pass_ms(&voting, 3000);
+    assert_null(sharded_at(&voting, 1));
     voting_close(&voting);
 }
 
@@ -351,6 +401,34 @@ static void a_throttled_move_shows_its_progress(void **state)
     voting_close(&voting);
 }
 
+static void a_shard_that_loses_all_replicas_keeps_its_partial_copy(void **state)
+{
+    static const char *const centers[] = {"east", "east", "east", "north", "north"};
+    static const cake_data_center_replicas_t north[] = {{"north", 2}}, east[] = {{"east", 3}};
+    static const char value[10000];
+    voting_t voting = {.cluster.options = {.size = sizeof(cake_store_options_t), .move_bytes_per_s = 100000}};
+    sharded_open(&voting, 5, 1, 2, centers);
+    expect(&voting, alter_quotas(north, 1), 0, "");
+    await_placement(&voting);
+    for (int i = 0; i < 300; i++)
+        assert_int_equal(
+            cake_store_put(store_at(&voting, 4), "ks", cake_key_str(name_of(i).text), value, sizeof value, CAKE_ALL),
+            0);
+    expect(&voting, alter_quotas(east, 1), 0, "");
+    pass_ms(&voting, 10000);
+    crash(&voting, 4);
+    crash(&voting, 5);
+    pass_ms(&voting, 30000);
+    const uint64_t copied = rows_at(&voting, 1);
+    assert_in_range(copied, 1, 299);
+    for (uint16_t id = 4; id <= 5; id++)
+        expect(&voting, (cake_cluster_operation_t){.action = CAKE_CLUSTER_FORGET, .node_id = id, .confirm = true}, 0,
+               "");
+    await_placement(&voting);
+    assert_in_range(rows_at(&voting, 1), copied, 299);
+    voting_close(&voting);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -359,12 +437,16 @@ int main(void)
         cmocka_unit_test(a_paused_change_moves_nothing_and_blocks_the_next_change),
         cmocka_unit_test(each_data_center_gets_its_count),
         cmocka_unit_test(a_shard_keeps_its_replicas_until_the_new_data_center_is_up),
+        cmocka_unit_test(a_new_data_center_takes_no_replica_from_the_old_one),
+        cmocka_unit_test(the_nodes_of_a_lost_data_center_are_removed_one_at_a_time),
+        cmocka_unit_test(a_keyspace_that_is_deleted_right_after_its_creation_stays_deleted),
         cmocka_unit_test(a_deletion_frees_the_name_and_spares_the_other_keyspaces),
         cmocka_unit_test(a_deletion_reserves_the_name_while_a_node_is_down),
         cmocka_unit_test(a_removed_node_brings_back_no_deleted_keyspace),
         cmocka_unit_test(a_restart_does_not_interrupt_the_erasure_of_a_missed_deletion),
         cmocka_unit_test(a_redis_database_on_any_node_prevents_a_deletion),
         cmocka_unit_test(a_throttled_move_shows_its_progress),
+        cmocka_unit_test(a_shard_that_loses_all_replicas_keeps_its_partial_copy),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -154,7 +154,7 @@ static void read_without_a_replica(const char *keyspace, const char *words)
 
 static void a_read_fails_if_too_few_replicas_are_up(void **state)
 {
-    read_without_a_replica("ks", "too few replicas are up for a read at consistency level all");
+    read_without_a_replica("ks", "a read at consistency level all has too few replicas, because node");
     read_without_a_replica("unsharded", "consistency level all requires 4 replicas, but only 3 are up");
 }
 

@@ -226,7 +226,7 @@ static void a_recovery_names_the_lost_shards_and_repairs_them(void **state)
     assert_done(operate(&voting, 1, (cake_cluster_operation_t){.action = CAKE_CLUSTER_RECOVER}), CAKE_ECONFLICT,
                 "The last copy of shard");
     assert_done(operate(&voting, 1, (cake_cluster_operation_t){.action = CAKE_CLUSTER_RECOVER, .confirm = true}), 0,
-                "Such a shard continues empty.");
+                "Such a shard continues empty, unless");
     fill(&voting, 5);
     voting_close(&voting);
 }

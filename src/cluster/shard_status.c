@@ -207,6 +207,8 @@ static cake_shard_status_t describe_shard(const cake__store_shard_t *shard, cons
     for (size_t i = 0; i < status.incoming.count; i++)
         copied += cake__copied_part(&largest, cake__survey_node(survey, status.incoming.ids[i]), number) /
                   (double)status.incoming.count;
+    if ((voters & up) == 0) /* A partial copy would pass for the whole shard. */
+        largest = (cake__shard_bulk_t){0};
     status.bytes = largest.bytes;
     status.copied_bytes = (uint64_t)(copied * (double)largest.bytes);
     status.state = cake__shard_health(shard, up);

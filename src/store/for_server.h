@@ -8,4 +8,8 @@
  * sessions. The call blocks. */
 int cake__store_event_counts(cake_store_t *store, cake_store_stats_t *out);
 
+/* Returns a number that identifies the sharded keyspace with this name while the store is open, or 0 if there is none.
+ * Any thread may call this function. */
+uint64_t cake__store_sharded_serial(const cake_store_t *store, const char *keyspace);
+
 #endif

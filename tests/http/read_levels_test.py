@@ -1,4 +1,5 @@
 """Tests the consistency levels of counters, collections, listings and exports over HTTP and on the command line."""
+import http.client
 import pathlib
 import sys
 
@@ -47,6 +48,23 @@ def test_every_read_accepts_a_level(cluster):
             assert error["code"] == "not_enough_nodes" and "consistency level all" in error["message"], (path, error)
             assert text.encode() in second.ask("GET", f"{path}?consistency=quorum").body
         assert second.run("export", keyspace, "--consistency=all").status == 4
+
+
+def test_a_listing_is_cut_off_when_its_keyspace_is_deleted(cluster):
+    node, = cluster.of(1)
+    create_sharded(node.run, "ks", 2, 1)
+    for number in range(40):
+        assert node.put("ks", str(number), b"v" * (1 << 20)).status == 200
+    client = node.client()
+    client.request("GET", "/kv/ks?values=1")
+    response = client.getresponse()
+    assert response.readline()
+    assert node.run("keyspace", "delete", "ks").status == 0
+    try:
+        response.read()
+    except (http.client.IncompleteRead, ConnectionError):
+        return
+    raise AssertionError("the listing has ended normally")
 
 
 if __name__ == "__main__":

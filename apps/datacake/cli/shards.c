@@ -85,7 +85,7 @@ static void print_uncounted(const json_t *shards)
 
 static void print_counts(const json_t *keyspace)
 {
-    const char *name, *separator = "Each shard has ";
+    const char *name, *separator = is_so(keyspace, "resizing") ? "Each shard is to have " : "Each shard has ";
     json_t *data_centers = json_object_get(keyspace, "data_centers"), *count;
     json_object_foreach(data_centers, name, count)
     {

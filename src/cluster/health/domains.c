@@ -142,8 +142,15 @@ static crowding_t examine_shard(const cake__assessment_t *assessment, const cake
         if (cake__members_have(voters, i))
             add_member(&unit, shard->layout.members[i].node_id);
     }
-    for (size_t i = 0; i < spares->count; i++)
-        consider_spare(&unit, spares->ids[i], domains[i], &crowding);
+    for (size_t i = 0; i < spares->count; i++) {
+        unit_t local = {.node = assessment->node};
+        for (size_t k = 0; k < unit.count; k++) { /* With a count for each data center, no replica leaves its own. */
+            if (shard->keyspace->definition.quota_count > 0 && unit.domains[k].data_center == domains[i].data_center)
+                add_member(&local, unit.ids[k]);
+        }
+        if (shard->keyspace->definition.quota_count == 0 || local.count > 0)
+            consider_spare(local.count > 0 ? &local : &unit, spares->ids[i], domains[i], &crowding);
+    }
     return crowding;
 }
 

@@ -145,17 +145,19 @@ static void check_losses(cake__assessment_t *assessment, const cake__sharded_t *
 }
 
 /* The shards keep their replicas in other data centers meanwhile, so none of them has to be under-replicated. */
-static void check_resize(cake__assessment_t *assessment, const cake__planned_keyspace_t *keyspace)
+static void check_quotas(cake__assessment_t *assessment, const cake__sharded_t *sharded)
 {
-    for (unsigned i = 0; keyspace->is_resizing && i < keyspace->quota_count; i++) {
+    const cake__planned_keyspace_t *keyspace = &sharded->definition;
+    for (unsigned i = 0; i < keyspace->quota_count; i++) {
         const cake__quota_t *quota = &keyspace->quotas[i];
         const unsigned nodes = count_live_nodes(assessment->parts.store, quota->zone);
-        if (nodes < quota->replicas)
+        const bool is_unused = cake__layout_in_zone(&sharded->shards[0].layout, quota->zone) == 0;
+        if (nodes < quota->replicas && (keyspace->is_resizing || is_unused))
             cake__assessment_report(
                 assessment, (cake__problem_t){"keyspace_change_blocked", CAKE_SEVERITY_WARNING, .nodes = &no_nodes},
-                "Keyspace %s cannot get its new replica counts, because only %u of the %u required nodes in data "
+                "Keyspace %s cannot get its replica counts, because only %u of the %u required nodes in data "
                 "center "
-                "%s are up.\nStart or add nodes there, or choose other counts with datacake keyspace alter.",
+                "%s are up.\nStart or add nodes there, or choose other counts with datacake keyspace alter --confirm.",
                 keyspace->name, nodes, quota->replicas, quota->data_center);
     }
 }
@@ -181,7 +183,7 @@ static void check_keyspace(cake__assessment_t *assessment, const cake__sharded_t
     result->unavailable_shards += by_state[CAKE_SHARD_UNAVAILABLE].tally.count +
                                   by_state[CAKE_SHARD_LOADING].tally.count + by_state[CAKE_SHARD_LOST].tally.count;
     result->under_replicated_shards += by_state[CAKE_SHARD_UNDER_REPLICATED].tally.count;
-    check_resize(assessment, &keyspace->definition);
+    check_quotas(assessment, keyspace);
     check_losses(assessment, keyspace, &by_state[CAKE_SHARD_LOST]);
     if (by_state[CAKE_SHARD_LOADING].tally.count > 0)
         cake__assessment_report(

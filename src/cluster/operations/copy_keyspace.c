@@ -31,6 +31,12 @@ typedef struct {
 
 static int refuse_difference(copy_t *copy)
 {
+    if (copy->source != NULL && cake__transfer_load_of(&copy->transfer, copy->source) == CAKE__LOAD_DELETED)
+        return cake__outcome_say(
+            &copy->transfer.outcome, CAKE_ECONFLICT,
+            "keyspace %s was deleted during the copy, so keyspace %s stays unavailable; delete it, "
+            "or fill it with another copy",
+            copy->options.from, copy->options.to);
     copy->transfer.outcome.needs_confirm = true;
     return cake__outcome_say(&copy->transfer.outcome, CAKE_ECONFLICT,
                              "the copy has missed changes of keyspace %s, so keyspace %s stays unavailable; copy "

@@ -166,6 +166,8 @@ static void release(cake__operation_t *operation)
 {
     const creation_t *creation = operation->state;
     cake_registers_t *registers = cake__cluster_parts(operation->node).registers;
+    if (creation->is_in_plan && registers != NULL) /* The wish would create the keyspace again after a deletion. */
+        cake__shard_planner_withdraw(registers, operation->keyspace);
     if (operation->result == 0)
         return;
     if (creation->is_in_plan)

@@ -1,6 +1,7 @@
 /* delete_keyspace.c deletes a sharded keyspace with two plans. The first plan takes all members from the shards, so
  * that requests fail and the nodes erase their copies. The planner removes the keyspace with the second plan, as soon
  * as every replica of the store has erased its copies. The second plan needs no running operation. */
+#include "cluster/health/health.h"
 #include "cluster/operations/replica_counts.h"
 #include "register/shard_planner.h"
 #include "register/voters.h"
@@ -11,15 +12,16 @@ typedef struct {
     const cake__sharded_t *keyspace; /* A later keyspace with the same name must not be deleted. */
 } deletion_t;
 
-/* Returns a live replica that has not stored this version of the plan, or 0. *down receives a replica that is down. */
-static uint16_t find_lagging_node(const cake_store_t *store, uint64_t version, uint16_t *down)
+/* Returns a live replica that has not stored this version of the plan, or 0. *down receives the replicas that are
+ * down. */
+static uint16_t find_lagging_node(const cake_store_t *store, uint64_t version, cake__node_set_t *down)
 {
     uint16_t lagging = store->sharding->stored_version < version ? store->node->id : 0;
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
         const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
         if (peer->is_replica && !cake__peer_is_there(peer))
-            *down = peer->node_id;
+            cake__node_set_add(down, peer->node_id);
         else if (peer->is_replica && peer->sharding.stored_version < version)
             lagging = peer->node_id;
     }
@@ -65,19 +67,19 @@ static int step(cake__operation_t *operation)
         return cake__has_majority(operation->parts.registers)
                    ? cake__operation_wait(operation, "storing the deletion")
                    : cake__operation_wait(operation, "waiting for a majority of the voters");
-    uint16_t down = 0;
+    cake__node_set_t down = {0};
     const uint16_t lagging = find_lagging_node(operation->parts.store, keyspace->shards[0].layout.epoch, &down);
     if (lagging != 0)
         return cake__operation_wait(operation, "waiting for node %u to store the deletion", lagging);
     if (keyspace->is_removed)
         return cake__operation_say(operation, 0, "keyspace %s is deleted", name);
-    if (down == 0)
+    if (down.count == 0)
         return cake__operation_wait(operation, "waiting for the nodes to erase their copies");
     return cake__operation_say(
         operation, 0,
-        "keyspace %s is deleted, but node %u is down, so the name stays reserved until that node "
-        "has returned or is removed with datacake forget",
-        name, down);
+        "keyspace %s is deleted, but %s %s down, so the name stays reserved until each such node has returned or is "
+        "removed with datacake forget",
+        name, cake__phrase_nodes(&down).text, down.count == 1 ? "is" : "are");
 }
 
 static void release(cake__operation_t *operation)

@@ -316,7 +316,7 @@ static void say_loss(cake__operation_t *operation, loss_t loss, const cake__plan
 {
     const bool is_confirmed = operation->request.confirm, is_total = loss == LOSES_LAST_COPY;
     const char *effect = !is_total      ? ", with the writes that the remaining replicas lack"
-                         : is_confirmed ? ". Such a shard continues empty"
+                         : is_confirmed ? ". Such a shard continues empty, unless a live node has a copy"
                                         : ", with all its documents";
     cake__sentence_t sentence;
     cake__sentence_begin(&sentence, operation, "The %s of shard%s ", is_total ? "last copy" : "majority",
@@ -410,7 +410,23 @@ static void on_plans_surveyed(const cake__store_survey_t *survey, void *operatio
     cake__operation_end_call(operation);
 }
 
-/* A move needs a majority of the remaining voters, so the operation does not wait for a shard that has none. */
+/* Returns whether enough voters are up in the data centers of the awaited members for a move to replace them. */
+static bool has_local_sources(const cake__store_shard_t *shard, cake__members_t awaited, cake__members_t others)
+{
+    const cake__layout_t *layout = &shard->layout;
+    const cake__members_t live = others & cake__shard_live_members(shard);
+    bool has = true;
+    for (unsigned i = 0; i < layout->count; i++) {
+        const cake__members_t zone = cake__layout_in_zone(layout, layout->members[i].zone);
+        has &= !cake__members_have(awaited, i) || (zone & others & ~live) == 0 ||
+               2 * cake__members_count(zone & live) >=
+                   cake__members_count(zone & cake__layout_with(layout, CAKE__MEMBER_CURRENT));
+    }
+    return has;
+}
+
+/* A move needs a majority of the remaining voters, so the operation does not wait for a shard that has none. Otherwise,
+ * the nodes of a lost data center could not be removed one at a time. */
 bool cake__shards_await_replacement(cake__operation_t *operation, uint16_t node_id)
 {
     cake__shard_tally_t replacing = {0};
@@ -440,7 +456,7 @@ bool cake__shards_await_replacement(cake__operation_t *operation, uint16_t node_
         needs_survey |= is_plan_spreading;
         if (is_reopening(shard, removed) || is_plan_spreading ||
             ((awaited & cake__layout_with(layout, CAKE__MEMBER_CURRENT)) != 0 &&
-             (others == 0 || 2 * live > cake__members_count(others))))
+             (others == 0 || (2 * live > cake__members_count(others) && has_local_sources(shard, awaited, others)))))
             cake__shard_tally_add(&replacing, shard);
     }
     /* A node that exchanges no requests with this node reports the version of its plan only in a survey. */

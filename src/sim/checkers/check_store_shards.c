@@ -145,9 +145,30 @@ static bool is_placed(cake__trial_t *trial, const cake__observed_shard_t *shard,
     return true;
 }
 
+/* Takes the replica counts from the plan, and returns whether every change and every deletion has finished. */
+static bool have_changes_ended(cake__trial_t *trial, char *why, size_t size)
+{
+    CAKE__MEMBERS_FOR_EACH(node, trial)
+    {
+        for (const cake__sharded_t *keyspace = node->store->sharded; keyspace != NULL; keyspace = keyspace->next) {
+            const cake__observed_shard_t *shard =
+                cake__observed_shard(trial, cake__slice_str(keyspace->shards[0].name));
+            if (shard != NULL)
+                shard->space->replicas = keyspace->definition.replicas;
+            const bool can_resize = keyspace->definition.replicas <= cake__member_count(trial);
+            if (!cake__sharded_is_deleted(keyspace) && !(keyspace->definition.is_resizing && can_resize))
+                continue;
+            snprintf(why, size, "node %u has not finished the change of keyspace %.32s", node->id,
+                     keyspace->definition.name);
+            return false;
+        }
+    }
+    return true;
+}
+
 bool cake__are_shards_placed(cake__trial_t *trial, char *why, size_t size)
 {
-    if (trial->shards != NULL && trial->shards->has_changes && !cake__keyspace_changes_have_ended(trial, why, size))
+    if (trial->shards != NULL && trial->shards->has_changes && !have_changes_ended(trial, why, size))
         return false;
     CAKE__OBSERVED_SHARDS_FOR_EACH(shard, trial)
     {

@@ -62,23 +62,3 @@ void cake__keyspace_changes_start(cake__trial_t *trial)
     if (trial->shards->has_changes)
         cake__world_at(trial->world, cake__world_now_ns(trial->world), on_change, trial);
 }
-
-bool cake__keyspace_changes_have_ended(cake__trial_t *trial, char *why, size_t size)
-{
-    CAKE__MEMBERS_FOR_EACH(node, trial)
-    {
-        for (const cake__sharded_t *keyspace = node->store->sharded; keyspace != NULL; keyspace = keyspace->next) {
-            const cake__observed_shard_t *shard =
-                cake__observed_shard(trial, cake__slice_str(keyspace->shards[0].name));
-            if (shard != NULL)
-                shard->space->replicas = keyspace->definition.replicas;
-            const bool can_resize = keyspace->definition.replicas <= cake__member_count(trial);
-            if (!cake__sharded_is_deleted(keyspace) && !(keyspace->definition.is_resizing && can_resize))
-                continue;
-            snprintf(why, size, "node %u has not finished the change of keyspace %.32s", node->id,
-                     keyspace->definition.name);
-            return false;
-        }
-    }
-    return true;
-}

@@ -80,8 +80,6 @@ struct cake__trial_shards {
 
 void cake__keyspace_changes_prepare(cake__trial_t *trial); /* Time passes in this function. */
 void cake__keyspace_changes_start(cake__trial_t *trial);
-/* Takes the replica counts from the plan, and returns whether every change and every deletion has finished. */
-bool cake__keyspace_changes_have_ended(cake__trial_t *trial, char *why, size_t size);
 
 /* ---- keyspace_copy.c. Time passes in these functions, and they do nothing in other workloads. ---- */
 

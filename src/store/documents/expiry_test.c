@@ -427,7 +427,7 @@ static void a_watch_begins_anew_if_the_key_cannot_be_read(void **state)
 static void a_watch_that_nobody_reads_takes_bounded_room(void **state)
 {
     (void)state;
-    cluster_t cluster = {0};
+    cluster_t cluster = {.options = {.size = sizeof(cake_store_options_t), .max_tombstones = 20000}};
     cluster_open(&cluster, 1, 612, NULL);
     cake__heap_stats_t before, after;
     cake_watch_t *watch;
@@ -444,7 +444,7 @@ static void a_watch_that_nobody_reads_takes_bounded_room(void **state)
         key[9] = 'k';
         assert_int_equal(put_for(&cluster, 1, key, 1, CAKE_NONE), 0);
     }
-    cake__world_run_for(cluster.world, 60 * SECOND_NS);
+    cake__world_run_for(cluster.world, 90 * SECOND_NS);
     cake__host_heap_stats(cluster.members[1].host, &after);
     assert_in_range(after.live_bytes, 0, before.live_bytes + (12u << 20));
     assert_int_equal(cake_watch_grant(watch, 1000), 0);

@@ -168,8 +168,10 @@ static bool is_handed_over(const cake__store_shard_t *shard)
     const cake__members_t voters = cake__layout_voters(&shard->layout);
     if (shard->copy_state == CAKE__COPY_OUTDATED)
         return !cake__shard_is_set_aside(shard);
-    if (!cake__orswot_is_joined(shard->held->set) || shard->layout.count == 0)
+    if (shard->layout.count == 0)
         return true;
+    if (!cake__orswot_is_joined(shard->held->set)) /* Without a voter, a partial copy may be all that is left. */
+        return voters != 0 || cake_orswot_live(shard->held->set) == 0;
     if (shard->own == 0 || shard->layout.phase != CAKE__SHARD_STABLE ||
         voters != cake__layout_with(&shard->layout, CAKE__MEMBER_CURRENT))
         return false;

@@ -117,8 +117,14 @@ static void fail_at_level(request_t *request, int err)
 {
     char text[CAKE__SHARD_TEXT_MAX];
     const char *level = cake_consistency_name(request->spec.read_level);
-    if (err == CAKE_ENOTENOUGHNODES)
-        cake__shard_say(request->shard, text, "too few replicas are up for a read at consistency level %s", level);
+    const cake__layout_t *layout = &request->shard->layout;
+    const cake__members_t down = cake__layout_counted(layout) & ~cake__shard_live_members(request->shard);
+    char nodes[CAKE__MEMBERS_TEXT_MAX];
+    if (err == CAKE_ENOTENOUGHNODES && down != 0)
+        cake__shard_say(request->shard, text, "a read at consistency level %s has too few replicas, because %s %s down",
+                        level, cake__members_text(layout, down, nodes), cake__members_count(down) == 1 ? "is" : "are");
+    else if (err == CAKE_ENOTENOUGHNODES)
+        cake__shard_say(request->shard, text, "a read at consistency level %s has too few replicas", level);
     else
         cake__shard_say(request->shard, text, "no replica has caught up with consistency level %s in time", level);
     fail(request, err, text);

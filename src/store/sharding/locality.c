@@ -1,5 +1,6 @@
 /* locality.c has the public calls that say where the shards of a keyspace are, and the scan of the local shards. */
 #include "base/bits.h"
+#include "store/for_server.h"
 #include "store/replicas/peers.h"
 #include "store/sharding/scan.h"
 #include "store/writing/write.h"
@@ -160,4 +161,10 @@ int cake_store_scan_local(cake_store_t *store, const char *keyspace, const uint3
         cake__store_note_failure(store, &(cake_result_t){.err = err, .message = why});
     cake__store_leave(store);
     return err;
+}
+
+uint64_t cake__store_sharded_serial(const cake_store_t *store, const char *keyspace)
+{
+    const cake__sharded_t *sharded = cake__sharded_find(store, cake__slice_str(keyspace));
+    return sharded == NULL ? 0 : sharded->serial;
 }

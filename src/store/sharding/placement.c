@@ -486,6 +486,8 @@ static void consider_exchanges(const cake__placement_t *placement, const cake__p
         choice_t others = all;
         others.hosts[i] = others.hosts[--others.count];
         host_t *target = find_target(&search, &others);
+        if (target != NULL && keyspace->quota_count > 0 && target->zone != source->zone)
+            continue; /* The target's quota is still unfilled, and the source's data center needs its replica. */
         if (target == NULL || target == source || target->incoming >= CAKE__COPIES_PER_NODE ||
             overlap_of(&others, target) > overlap_of(&others, source))
             continue;

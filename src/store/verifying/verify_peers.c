@@ -453,7 +453,10 @@ int cake__verify_peers(cake__verifying_t *verifying)
 {
     verifying->renewed = (cake_dot_t){0};
     for (size_t i = 0; i < verifying->peer_count; i++) {
-        const int err = verify_peer(verifying, verifying->peers[i]);
+        int err = verify_peer(verifying, verifying->peers[i]);
+        if (err == CAKE_ENOTFOUND && verifying->shard == NULL &&
+            cake__context_is_empty(cake__keyspace_context(verifying->keyspace)))
+            err = 0; /* A watch or a deletion has left an empty keyspace in the memory of this node only. */
         if (err == CAKE_ECLOSED || err == CAKE_ENOMEM)
             return err;
         verifying->report->not_compared += err != 0;

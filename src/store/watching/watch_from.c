@@ -350,14 +350,15 @@ static bool is_ahead_for_good(cake__from_watch_t *watch)
 {
     cake_env_t *env = watch->keyspace->store->env;
     bool catches_up = watch->keyspace->wants != NULL || watch->keyspace->pull != NULL;
-    uint64_t hold_ms =
-        (watch->state == CAKE__WATCH_UNREAD && !catches_up) || watch->owner.never_replays ? UNREAD_MS : HOLD_MS;
+    const bool has_had_loss = watch->keyspace->shard != NULL && watch->keyspace->shard->layout.loss_ms != 0;
+    const bool is_hopeless = (watch->state == CAKE__WATCH_UNREAD || has_had_loss) && !catches_up;
+    uint64_t hold_ms = is_hopeless || watch->owner.never_replays ? UNREAD_MS : HOLD_MS;
     uint64_t until_ns = watch->behind_since_ns + hold_ms * CAKE_NS_PER_MS;
     if (watch->state != CAKE__WATCH_UNREAD && !is_ahead(watch))
         return false;
     if (cake__now_ns(env) >= until_ns)
         return true;
-    if (watch->state == CAKE__WATCH_UNREAD) /* until this node has caught up, which nothing tells */
+    if (watch->state == CAKE__WATCH_UNREAD || has_had_loss) /* until this node has caught up, which nothing tells */
         until_ns = cake__min_u64(until_ns, cake__now_ns(env) + RETRY_MS * CAKE_NS_PER_MS);
     env->ops->timer_arm(env, &watch->timer, until_ns);
     return false;

@@ -10,6 +10,7 @@
 
 #include "command.h"
 #include "common/lines.h"
+#include "store/for_server.h"
 
 #include <datacake/shards.h>
 #include <stdio.h>
@@ -63,6 +64,7 @@ typedef struct listing {
     bool is_export;       /* The listings of the types follow, so no element may appear here too. */
     uint32_t *shards;     /* If this array is set, all pages read the local copies of these shards. */
     size_t shard_count;
+    uint64_t serial;                  /* The listing has begun in this sharded keyspace, unless the number is 0. */
     char why[CAKE_STORE_MESSAGE_MAX]; /* This text names the shard that has failed, or is empty. */
 } listing_t;
 
@@ -342,6 +344,11 @@ static int fill_page(request_t *request)
     listing->long_name = &listing->long_names[listing->at.name.longer == listing->long_names];
     while (err >= 0 && !listing->at.is_last && listing->room > 0 && listing->page.len < listing->page_bytes)
         err = listing->kind == LINE_DOCUMENT ? list_more_documents(listing) : list_more_elements(listing);
+    if (err >= 0 && listing->serial != 0 &&
+        listing->serial != cake__store_sharded_serial(request->http->options.store, request->keyspace)) {
+        snprintf(listing->why, sizeof(listing->why), "keyspace %s was deleted during the listing", request->keyspace);
+        return CAKE_EUNAVAILABLE; /* The empty keyspace that has the name now would end the listing normally. */
+    }
     if (listing->is_export && listing->page.len == 0 && !listing->at.is_last)
         text_add(&listing->page, "\n"); /* The empty line keeps the client waiting while records are skipped. */
     return err < 0 ? note_failure(listing, err) : listing->page.failed ? CAKE_ENOMEM : 0;
@@ -427,6 +434,7 @@ static listing_t *listing_new(request_t *request, int (*make)(listing_t *listing
         return NULL;
     listing->request = request;
     listing->make_page = make;
+    listing->serial = cake__store_sharded_serial(request->http->options.store, request->keyspace);
     request->free_own = listing_free;
     return listing;
 }
