@@ -302,10 +302,24 @@ static int check_place(cake__trial_node_t *node, uint32_t place, cake__shown_t *
     return err;
 }
 
+/* A forwarded read may be the first use of a connection that has broken silently during the faults. */
+static int check_place_patiently(cake__trial_node_t *node, uint32_t place, cake__shown_t *shown)
+{
+    cake__trial_t *trial = node->trial;
+    for (;;) {
+        const uint64_t now_ns = cake__world_now_ns(trial->world);
+        const int err = check_place(node, place, shown);
+        if (err != CAKE_ECONSISTENCY || !cake__waive(trial, "error-on-stale-connection",
+                                                     cake__world_has_had_silent_break(
+                                                         trial->world, now_ns - cake__min_u64(now_ns, CAKE__STALE_NS))))
+            return err;
+    }
+}
+
 static void check_node(cake__trial_node_t *node, cake__shown_t shown[CAKE__KIND_PLACES])
 {
     for (uint32_t place = 0; place < CAKE__KIND_PLACES; place++) {
-        const int err = check_place(node, place, &shown[place]);
+        const int err = check_place_patiently(node, place, &shown[place]);
         if (err != 0)
             cake__violation(node->trial, "kinds", "a read on node %u failed: %s", node->id, cake_err_name(err));
         if (cake__kind_of(place) == CAKE__OF_SCORES && place % CAKE__KIND_NAMES == CAKE__KIND_NAMES - 1)
