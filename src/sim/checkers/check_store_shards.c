@@ -151,10 +151,11 @@ static bool have_changes_ended(cake__trial_t *trial, char *why, size_t size)
     CAKE__MEMBERS_FOR_EACH(node, trial)
     {
         for (const cake__sharded_t *keyspace = node->store->sharded; keyspace != NULL; keyspace = keyspace->next) {
-            const cake__observed_shard_t *shard =
-                cake__observed_shard(trial, cake__slice_str(keyspace->shards[0].name));
-            if (shard != NULL)
-                shard->space->replicas = keyspace->definition.replicas;
+            for (uint32_t i = 0; i < trial->shards->space_count; i++) {
+                cake__observed_space_t *space = &trial->shards->spaces[i];
+                if (strcmp(space->shards[0].name, keyspace->shards[0].name) == 0)
+                    space->replicas = keyspace->definition.replicas;
+            }
             const bool can_resize = keyspace->definition.replicas <= cake__member_count(trial);
             if (!cake__sharded_is_deleted(keyspace) && !(keyspace->definition.is_resizing && can_resize))
                 continue;
