@@ -239,8 +239,10 @@ CHANGED_SINCE_0_4_0: list[Change] = [
     Change("operations/redis_command_test.py", ' "bind * -::*": "--requirepass",', "",
            "a node in protected mode listens on loopback instead of a wildcard"),
     Change("../bindings/python/tests/operations_test.py", "_backup._create_cluster = lambda *_: os._exit(9)",
-           "_backup._Job.begin_step = lambda _, step: 'new cluster' in step and os._exit(9)",
+           "_progress.Reporter.report = lambda _, step: 'new cluster' in step and os._exit(9)",
            "the test caused a crash by replacing a private function, whose work the library now does"),
+    *(Change("../bindings/python/tests/operations_test.py", f"_backup._Job.begin_step{end}",
+             f"_progress.Reporter.report{end}", "the test replaces a private function that has moved") for end in ',"'),
     Change("../bindings/python/tests/interface_test.py", "__cause__, asyncio.CancelledError",
            "__context__, asyncio.CancelledError", "asyncio.timeout sets no cause in the Python 3.11.2 of Debian 12"),
 ]

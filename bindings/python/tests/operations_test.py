@@ -52,14 +52,14 @@ def interrupt(message):
 @contextlib.contextmanager
 def held_before_the_last_step():
     """Keep the thread of a backup or restore from finishing until the call has been canceled."""
-    canceled, begin_step, mute = threading.Event(), datacake._backup._Job.begin_step, datacake._progress.Reporter.mute
+    canceled, report, mute = threading.Event(), datacake._progress.Reporter.report, datacake._progress.Reporter.mute
 
-    def hold(job, message):
-        begin_step(job, message)
+    def hold(reporter, message):
+        report(reporter, message)
         if not message.startswith("copying"):
             canceled.wait(PATIENCE)
 
-    with (mock.patch("datacake._backup._Job.begin_step", hold),
+    with (mock.patch("datacake._progress.Reporter.report", hold),
           mock.patch("datacake._progress.Reporter.mute", lambda reporter: (mute(reporter), canceled.set()))):
         yield
 
@@ -215,7 +215,7 @@ class Backups(WithDirectory):
                 self.assertRaises(KeyboardInterrupt, call, *arguments, progress=interrupt)
             self.assertFalse(new.exists())
         crash = ("import datacake, os, sys; "
-                 "datacake._backup._Job.begin_step = lambda _, step: 'new cluster' in step and os._exit(9); "
+                 "datacake._progress.Reporter.report = lambda _, step: 'new cluster' in step and os._exit(9); "
                  "datacake.restore(*sys.argv[1:])")
         self.assertEqual(subprocess.run([sys.executable, "-c", crash, backup, new], check=False).returncode, 9)
         self.assertRaisesRegex(datacake.ConflictError, "unfinished", Node, 7, data=new, cluster="shop")
