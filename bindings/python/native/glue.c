@@ -194,29 +194,46 @@ static int kind_of(const cake_change_t *change)
     return CHANGE_PUT;
 }
 
-/* Of a counter, map or set the letter has the cake_kind_t, and the name of the member as its value. */
-void on_change(void *arg, const cake_change_t *change)
+/* Of a counter, map or set the letter has the cake_kind_t, and the name of the member as its value. If `position` is
+ * NULL, there was no memory for it. */
+static void post_change(feed_t *feed, const cake_change_t *change, const cake_slice_t *position, int64_t number)
 {
-    feed_t *feed = arg;
-    cake_position_t position = {0};
     cake_typed_change_t typed;
     letter_t *letter = NULL;
-    if (feed->last == NULL)
-        return;
     const bool is_typed = !change->is_reset && cake_types_change(change, &typed);
-    if (cake_watch_position(feed->watch, &position) == 0)
+    if (position != NULL)
         letter = letter_of(feed->last->mailbox, feed->last->route, is_typed ? typed.key : change->key,
-                           is_typed ? typed.name : change->value, (cake_slice_t){position.data, position.len});
-    cake_position_free(&position);
+                           is_typed ? typed.name : change->value, *position);
     if (letter == NULL) {
         answer(feed->last, CAKE_ENOMEM, NULL);
         feed->last = NULL;
         return;
     }
     letter->kind = !is_typed ? kind_of(change) : typed.is_silent ? CHANGE_SILENT : (int)typed.kind;
+    letter->number = number;
     letter->version = change->timestamp;
     letter->expires_ms = change->expires_ms;
     post(letter);
+}
+
+void on_change(void *arg, const cake_change_t *change)
+{
+    feed_t *feed = arg;
+    cake_position_t position = {0};
+    if (feed->last == NULL)
+        return;
+    const bool has_position = cake_watch_position(feed->watch, &position) == 0;
+    post_change(feed, change, has_position ? &(cake_slice_t){position.data, position.len} : NULL, 0);
+    cake_position_free(&position);
+}
+
+void on_shard_event(void *arg, const cake_shard_event_t *event)
+{
+    static const cake_change_t none = {0};
+    feed_t *feed = arg;
+    if (feed->last != NULL)
+        post_change(feed, event->change != NULL ? event->change : &none, &event->position,
+                    (int64_t)event->shard * SHARD_EVENT_KINDS + event->kind);
 }
 
 void on_member(void *arg, cake_membership_kind_t kind, const cake_member_t *member)

@@ -62,7 +62,11 @@ typedef struct {
     letter_t *last; /* is sent when there is no memory for a change; then NULL, and nothing follows */
 } feed_t;
 
+enum { SHARD_EVENT_KINDS = 16 };
+
 void on_change(void *feed, const cake_change_t *change);
+/* Works like on_change. The number of the letter is the shard times SHARD_EVENT_KINDS, plus the kind of the event. */
+void on_shard_event(void *feed, const cake_shard_event_t *event);
 /* Posts a letter whose kind is `kind`, whose number is the node ID and whose value is a copy of the member. */
 void on_member(void *feed, cake_membership_kind_t kind, const cake_member_t *member);
 
