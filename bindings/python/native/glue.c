@@ -229,7 +229,7 @@ void on_change(void *arg, const cake_change_t *change)
 
 void on_shard_event(void *arg, const cake_shard_event_t *event)
 {
-    static const cake_change_t none = {0};
+    static const cake_change_t none = {.key = {"", 0}};
     feed_t *feed = arg;
     if (feed->last != NULL)
         post_change(feed, event->change != NULL ? event->change : &none, &event->position,
