@@ -4,9 +4,9 @@
  *      live     nothing is unseen: each commit is told as it happens, if the credit takes it whole; otherwise behind
  *               again
  *
- * Nothing is queued for a slow reader: later it is told the last change of each document. That leaves one gap: a
- * tombstone may be dropped before it was told. So purges wait for a watch that is behind, up to a limit. If a
- * tombstone was dropped all the same, the reader is told to begin anew (is_reset), and then gets all documents.
+ * Nothing is queued for a slow reader: it later receives the last change of each document. That leaves one gap: a
+ * tombstone may be dropped before it was reported. So purges wait for a watch that is behind, up to a limit. If a
+ * tombstone was dropped all the same, the reader receives a reset (is_reset), and then all documents.
  *
  * Whether a reader has missed a delete is found out in two ways:
  *   - A watch that is open sees each record that a commit erases (is_lost).
@@ -14,9 +14,9 @@
  *     what was dropped, since that of retired actors is not exact. So a position also has a tag for the run of the
  *     store and its losses: if these are still the same, nothing was dropped.
  *
- * When the time of a document comes, its dot was told already. So that is queued for a watch that is behind, and told
- * between rounds; a reader who comes back to a keyspace with deadlines begins anew unless nothing was lost, or
- * unless its fingerprint shows that all its documents still exist.
+ * When a document expires, its dot has already been reported. The expiry is therefore queued for a watch that is
+ * behind, and is reported between rounds. A reader that returns to a keyspace with TTLs is reset, unless nothing was
+ * lost or its fingerprint shows that all its documents still exist.
  *
  * A position is {seen, target, told} (position.h). Dots mean the same on every replica, and so do positions. */
 #include "store/watching/watch_from.h"
@@ -417,7 +417,7 @@ static int check_position(cake__from_watch_t *watch)
     return watch->is_stopped || watch->state != CAKE__WATCH_RESUMED || is_ahead(watch) ? 0 : end_resuming(watch);
 }
 
-/* Begins the next round, once the last one is told. CAKE_ENOMEM: try again later. */
+/* Begins the next round, once the last one has been reported. After CAKE_ENOMEM, the caller retries later. */
 static int begin_round(cake__from_watch_t *watch)
 {
     const cake__context_t *now = cake__keyspace_context(watch->keyspace);
