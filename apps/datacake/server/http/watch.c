@@ -456,6 +456,14 @@ static int take_shard_positions(const char *list, text_t *bytes, cake_slice_t po
     return err == 0 && bytes->failed ? CAKE_ENOMEM : err;
 }
 
+/* Makes the opened watch visible to the other threads. */
+static void publish_watch(http_t *http, watcher_t *watcher)
+{
+    pthread_mutex_lock(&http->lock);
+    watcher->watch = watcher->source;
+    pthread_mutex_unlock(&http->lock);
+}
+
 static int open_shard_watch(request_t *request)
 {
     watcher_t *watcher = request->own;
@@ -475,9 +483,7 @@ static int open_shard_watch(request_t *request)
         err =
             cake_store_watch_shards(request->http->options.store, &options, on_shard_event, watcher, &watcher->source);
     text_free(&bytes);
-    pthread_mutex_lock(&request->http->lock);
-    watcher->watch = watcher->source;
-    pthread_mutex_unlock(&request->http->lock);
+    publish_watch(request->http, watcher);
     return err;
 }
 
@@ -499,9 +505,7 @@ static int open_watch(request_t *request)
         err =
             cake_store_watch_from(request->http->options.store, &options, document_changed, watcher, &watcher->source);
     text_free(&position);
-    pthread_mutex_lock(&request->http->lock);
-    watcher->watch = watcher->source;
-    pthread_mutex_unlock(&request->http->lock);
+    publish_watch(request->http, watcher);
     if (err == 0 && options.only_new)
         tell_where_it_begins(watcher);
     return err;
