@@ -17,6 +17,7 @@
 #include "store/replicas/features.h"
 #include "store/replicas/peers.h"
 #include "store/sharding/forward_private.h"
+#include "store/sharding/levels.h"
 #include "store/sharding/poll.h"
 #include "store/sharding/route.h"
 #include "store/wire/wire.h"
@@ -116,18 +117,22 @@ static bool is_final(const request_t *request)
 static void fail_at_level(request_t *request, int err)
 {
     char text[CAKE__SHARD_TEXT_MAX];
+    const cake__store_shard_t *shard = request->shard;
     const char *level = cake_consistency_name(request->spec.read_level);
-    const cake__layout_t *layout = &request->shard->layout;
-    const cake__members_t down = cake__layout_counted(layout) & ~cake__shard_live_members(request->shard);
+    const cake__layout_t *layout = &shard->layout;
+    const cake__members_t down = cake__layout_counted(layout) & ~cake__shard_live_members(shard);
     char nodes[CAKE__MEMBERS_TEXT_MAX];
     if (err == CAKE_ENOTENOUGHNODES && down != 0)
-        cake__shard_say(request->shard, text, "a read at consistency level %s has too few replicas, because %s %s down",
-                        level, cake__members_text(layout, down, nodes), cake__members_count(down) == 1 ? "is" : "are");
+        cake__shard_say(shard, text, "a read at consistency level %s has too few replicas, because %s %s down", level,
+                        cake__members_text(layout, down, nodes), cake__members_count(down) == 1 ? "is" : "are");
     else if (err == CAKE_ENOTENOUGHNODES)
-        cake__shard_say(request->shard, text, "a read at consistency level %s has too few replicas", level);
+        cake__shard_say(shard, text, "a read at consistency level %s has too few replicas", level);
     else
-        cake__shard_say(request->shard, text, "no replica has caught up with consistency level %s in time", level);
-    fail(request, err, text);
+        cake__shard_say(shard, text, "no replica has caught up with consistency level %s in time", level);
+    cake__forward_outcome_t outcome = {.err = err, .message = text};
+    outcome.required = cake__shard_required(shard, request->spec.read_level);
+    outcome.live = cake__shard_count_live(shard, request->spec.read_level, request->refuser);
+    finish(request, &outcome);
 }
 
 static void fail_with_refusal(request_t *request)

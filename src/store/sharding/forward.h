@@ -32,6 +32,8 @@ typedef struct cake__forward_outcome {
     const char *message; /* The message names the shard and the cause. */
     cake_slice_t body;
     uint16_t node_id; /* This voter has replied. */
+    /* After a failure at a read level, these are the counts of cake_result_t. Otherwise they are 0. */
+    uint32_t live, required;
     /* A voter has refused the request with CAKE_ENOSPC, but may have sent the write to other replicas. */
     bool has_met_full_disk;
 } cake__forward_outcome_t;

@@ -31,6 +31,14 @@ uint32_t cake__shard_required(const cake__store_shard_t *shard, cake_consistency
     return cake__layout_missing(&current, &(cake__shard_level_t){level, shard->own, shard->store->sharding->zone}, 0);
 }
 
+uint32_t cake__shard_count_live(const cake__store_shard_t *shard, cake_consistency_t level, uint16_t voter)
+{
+    const cake__shard_level_t request = {level, cake__layout_find(&shard->layout, voter), shard->store->sharding->zone};
+    const uint32_t missing = cake__layout_missing(&shard->layout, &request, cake__shard_live_members(shard));
+    const uint32_t required = cake__shard_required(shard, level);
+    return missing < required ? required - missing : 0;
+}
+
 cake_consistency_t cake__forwarded_level(const cake__forwarded_t *request, cake_consistency_t level)
 {
     const cake__layout_t *layout = &request->shard->layout;

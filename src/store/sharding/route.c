@@ -117,7 +117,10 @@ void cake__open_result(const cake__forward_outcome_t *forwarded, cake__reader_t 
     if (forwarded->err == 0)
         cake__get_result(reader, out, text);
     else
-        *out = (cake_result_t){.err = forwarded->err, .required = 1, .message = forwarded->message};
+        *out = (cake_result_t){.err = forwarded->err,
+                               .live = forwarded->live,
+                               .required = forwarded->required != 0 ? forwarded->required : 1,
+                               .message = forwarded->message};
     /* The other errors would promise that nothing was written. */
     if (forwarded->has_met_full_disk && out->err != 0 && out->err != CAKE_ECONSISTENCY && out->err != CAKE_ENOSPC)
         out->err = CAKE_EUNCERTAIN;

@@ -194,17 +194,19 @@ json_t *request_error_body(const request_t *request, unsigned *status)
     json_t *error = json_pack("{s:s,s:s}", "code", row.code, "message", message);
     if (error == NULL)
         error = json_pack("{s:s,s:s}", "code", row.code, "message", cake_strerror(answer->err));
-    if (answer->err == CAKE_ENOTENOUGHNODES)
+    /* A blocking read of a collection returns only an error code and a message. */
+    const bool has_counts = answer->required != 0 || request->method != METHOD_GET;
+    if (has_counts && answer->err == CAKE_ENOTENOUGHNODES)
         json_object_set_new(error, "live", json_integer(answer->live));
-    if (answer->err == CAKE_ECONSISTENCY)
+    if (has_counts && answer->err == CAKE_ECONSISTENCY)
         json_object_set_new(error, "responses", json_integer(answer->responses));
     char stamp[CAKE_HLC_TEXT_MAX];
     if (answer->err == CAKE_ECONFLICT && answer->timestamp != 0 &&
         cake_hlc_format(answer->timestamp, stamp, sizeof(stamp)) > 0)
         json_object_set_new(error, "timestamp", json_string(stamp));
-    if (answer->err == CAKE_ENOTENOUGHNODES || answer->err == CAKE_ECONSISTENCY)
+    if (has_counts && (answer->err == CAKE_ENOTENOUGHNODES || answer->err == CAKE_ECONSISTENCY))
         json_object_set_new(error, "required", json_integer(answer->required));
-    if (answer->err == CAKE_ECONSISTENCY)
+    if (has_counts && answer->err == CAKE_ECONSISTENCY)
         json_object_set_new(error, "timeout_ms", json_integer((json_int_t)answer->timeout_ms));
     return json_pack("{s:o}", "error", error);
 }
