@@ -1,6 +1,6 @@
 """Tests the consistency levels of counters, collections, listings and exports over HTTP and on the command line."""
-import http.client
 import pathlib
+import subprocess
 import sys
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
@@ -46,7 +46,10 @@ def test_every_read_accepts_a_level(cluster):
         for path, text in reads_of(keyspace, "last"):
             error = second.ask("GET", f"{path}?consistency=all").json()["error"]
             assert error["code"] == "not_enough_nodes" and "consistency level all" in error["message"], (path, error)
+            assert (error.get("live", 2), error.get("required", 3)) == (2, 3), (path, error)
             assert text.encode() in second.ask("GET", f"{path}?consistency=quorum").body
+        error = second.ask("GET", f"/counters/{keyspace}/last?consistency=two").json()["error"]
+        assert (error["live"], error["required"]) == (1, 2), error
         assert second.run("export", keyspace, "--consistency=all").status == 4
 
 
@@ -55,16 +58,14 @@ def test_a_listing_is_cut_off_when_its_keyspace_is_deleted(cluster):
     create_sharded(node.run, "ks", 2, 1)
     for number in range(40):
         assert node.put("ks", str(number), b"v" * (1 << 20)).status == 200
-    client = node.client()
-    client.request("GET", "/kv/ks?values=1")
-    response = client.getresponse()
-    assert response.readline()
-    assert node.run("keyspace", "delete", "ks").status == 0
-    try:
-        response.read()
-    except (http.client.IncompleteRead, ConnectionError):
-        return
-    raise AssertionError("the listing has ended normally")
+    command = [node.program, "ls", "ks", "--values", "--json", f"--http=127.0.0.1:{node.http}"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as listing:
+        assert listing.stdout.read(1)
+        assert node.run("keyspace", "delete", "ks").status == 0
+        # The next page of the listing would now find an empty keyspace.
+        wait_for("the free name", lambda: node.ask("GET", "/kv/ks").status == 200)
+        _, error = listing.communicate()
+    assert listing.returncode != 0 and b"is incomplete" in error, error
 
 
 if __name__ == "__main__":

@@ -620,6 +620,11 @@ int client_explain(const response_t *response, char *message, size_t size)
 int client_fail(const args_t *args, const client_t *client, int err, const response_t *response)
 {
     char message[512];
+    if (err == CAKE_ECONNECTION && response->status == 200)
+        return fail(args, EXIT_UNREACHABLE,
+                    "the response of %s is incomplete: %s; the node has stopped, or the data is no longer available; "
+                    "run the command again",
+                    client->url, client->message);
     if (err == CAKE_ECONNECTION || err == CAKE_ETIMEDOUT || err == CAKE_EPARSE)
         return fail(args, EXIT_UNREACHABLE,
                     "cannot reach %s: %s; check that the node is running and that --http is its address", client->url,
