@@ -170,7 +170,7 @@ static void each_data_center_gets_its_count(void **state)
     assert_int_equal(rows_in(&voting, "east"), 3 * KEYS);
     assert_int_equal(rows_in(&voting, "west"), KEYS);
     assert_int_equal(rows_in(&voting, "north"), 0);
-    expect(&voting, alter_quotas(west, 1), 0, "local_quorum requests fail");
+    expect(&voting, alter_quotas(west, 1), 0, "--replicas west=3");
     assert_int_equal(rows_in(&voting, "west"), 2 * KEYS);
     assert_int_equal(count_rows(&voting), 2 * KEYS);
     /* The nodes of the other data centers must not count as successors. */

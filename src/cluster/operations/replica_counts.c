@@ -92,35 +92,49 @@ int cake__counts_check_versions(cake__operation_t *operation)
 }
 
 /* Counts the data centers of the cluster, but not more than a shard can use. */
-static unsigned count_zones(const cake_store_t *store)
+/* Lists the data centers of the replicas in alphabetical order, and returns their number. */
+static unsigned list_data_centers(const cake_store_t *store, const char *names[CAKE__SHARD_REPLICAS_MAX])
 {
-    uint32_t zones[CAKE__SHARD_REPLICAS_MAX] = {store->sharding->zone};
     unsigned count = 1;
+    names[0] = cake_node_data_center(store->node);
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
         const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        const uint32_t zone = cake__zone_of(peer->data_center);
-        bool is_new = peer->is_replica && count < CAKE_COUNT_OF(zones);
-        for (unsigned i = 0; i < count; i++)
-            is_new &= zones[i] != zone;
-        if (is_new)
-            zones[count++] = zone;
+        unsigned at = 0;
+        while (at < count && strcmp(names[at], peer->data_center) < 0)
+            at++;
+        const bool is_listed = at < count && strcmp(names[at], peer->data_center) == 0;
+        if (!peer->is_replica || !peer->is_placed || is_listed || count == CAKE__SHARD_REPLICAS_MAX)
+            continue;
+        memmove(&names[at + 1], &names[at], (count++ - at) * sizeof names[0]);
+        names[at] = peer->data_center;
     }
     return count;
 }
 
 void cake__counts_warn(cake__operation_t *operation, const cake__planned_keyspace_t *counts)
 {
-    const unsigned zones = count_zones(operation->parts.store);
+    const char *names[CAKE__SHARD_REPLICAS_MAX];
+    const unsigned zones = list_data_centers(operation->parts.store, names);
     bool is_fragile = counts->quota_count == 0 && counts->replicas < TOLERANT_REPLICAS * zones;
     for (unsigned i = 0; i < counts->quota_count; i++)
         is_fragile |= counts->quotas[i].replicas < TOLERANT_REPLICAS;
-    if (zones > 1 && is_fragile)
-        (void)cake__operation_say(operation, 0,
-                                  "A data center has fewer than %u replicas of a shard, so local_quorum requests fail "
-                                  "there while one node is down. If you use that level, run: datacake keyspace alter "
-                                  "%s --replicas DATA_CENTER=3,DATA_CENTER=3",
-                                  TOLERANT_REPLICAS, operation->keyspace);
+    if (zones == 1 || !is_fragile)
+        return;
+    char advice[CAKE__OPERATION_LINE_MAX];
+    const unsigned count = counts->quota_count > 0 ? counts->quota_count : zones;
+    size_t len = 0;
+    for (unsigned i = 0; i < count && len < sizeof advice; i++) {
+        const bool has_quota = counts->quota_count > 0;
+        const uint64_t replicas = cake__max_u64(has_quota ? counts->quotas[i].replicas : 0, TOLERANT_REPLICAS);
+        len += (size_t)snprintf(advice + len, sizeof advice - len, "%s%s=%u", i == 0 ? "" : ",",
+                                has_quota ? counts->quotas[i].data_center : names[i], (unsigned)replicas);
+    }
+    (void)cake__operation_say(operation, 0,
+                              "A data center has fewer than %u replicas of a shard, so local_quorum requests fail "
+                              "there while one node is down. If you use that level, run: datacake keyspace alter "
+                              "%s --replicas %s",
+                              TOLERANT_REPLICAS, operation->keyspace, advice);
 }
 
 cake__counts_phrase_t cake__phrase_counts(const cake__planned_keyspace_t *counts)
