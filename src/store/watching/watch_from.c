@@ -1,8 +1,8 @@
 /* Watches that go on from the position of an earlier one, and wait for their reader.
  *
- *      behind   rounds (round.h): gather ─> fetch values ─> tell as far as the credit goes ─> next round, or
- *      live     nothing is unseen: each commit is told as it happens, if the credit takes it whole; otherwise behind
- *               again
+ *      behind   rounds (round.h): gather ─> fetch values ─> report as far as the credit goes ─> next round, or
+ *      live     nothing is unseen: each commit is reported as it happens, if the credit covers all of it; otherwise the
+ *               watch is behind again
  *
  * Nothing is queued for a slow reader: it later receives the last change of each document. That leaves one gap: a
  * tombstone may be dropped before it was reported. So purges wait for a watch that is behind, up to a limit. If a
@@ -104,8 +104,8 @@ static bool has_same_documents(const cake__from_watch_t *watch)
     return false;
 }
 
-/* For a resumed watch, once all that its position knows is here: whether a delete may have gone that it was not told.
- * An odd tag says that G of the target can't tell what has been dropped since. */
+/* Returns whether a resumed watch may have missed a delete whose tombstone is gone. This node must already have all
+ * changes that the position knows. An odd tag means that G of the target does not show what has been dropped since. */
 static bool has_missed(const cake__from_watch_t *watch)
 {
     const cake__summary_t *now = cake__orswot_summary(watch->keyspace->set);
@@ -275,7 +275,7 @@ static void fetch(cake__from_watch_t *watch)
 
 /* A row that is newer than its record belongs to a later round, or to the commit that is under way: it is passed over.
  * A row that has gone was either dropped, which g shows at the end of the round, or erased by a repair (is_lost). If a
- * wipe has taken its value since, that is told between rounds. */
+ * wipe has taken its value since, the deletion is reported between rounds. */
 static void tell_rows(cake__from_watch_t *watch)
 {
     while (watch->row_at < watch->row_count && watch->credit > 0 && !watch->is_stopped) {
@@ -306,7 +306,7 @@ static void tell_rows(cake__from_watch_t *watch)
     watch->fetch_count = 0;
 }
 
-/* Between rounds: they may have told these documents. */
+/* Expiries are reported between rounds, because a round may have reported the same documents. */
 static void tell_expired(cake__from_watch_t *watch)
 {
     while (watch->expired_at < watch->expired.len && watch->credit > 0 && !watch->is_stopped) {
@@ -334,8 +334,8 @@ static void tell_expired(cake__from_watch_t *watch)
 
 /* ---- behind and live ----------------------------------------------------------------------------------------------*/
 
-/* A position of another replica may know of changes that have not come here yet. Until they have, nothing is told:
- * it could be older than what the reader knows. What the watch has seen itself is here. */
+/* A position from another replica may include changes that have not arrived here yet. The watch reports nothing until
+ * they have arrived, because a local change could be older than what the reader knows. */
 static bool is_ahead(const cake__from_watch_t *watch)
 {
     const cake__context_t *now = cake__keyspace_context(watch->keyspace);
@@ -358,7 +358,7 @@ static bool is_ahead_for_good(cake__from_watch_t *watch)
         return false;
     if (cake__now_ns(env) >= until_ns)
         return true;
-    if (watch->state == CAKE__WATCH_UNREAD || has_had_loss) /* until this node has caught up, which nothing tells */
+    if (watch->state == CAKE__WATCH_UNREAD || has_had_loss) /* No event signals that this node has caught up. */
         until_ns = cake__min_u64(until_ns, cake__now_ns(env) + RETRY_MS * CAKE_NS_PER_MS);
     env->ops->timer_arm(env, &watch->timer, until_ns);
     return false;
@@ -531,7 +531,7 @@ void cake__from_watch_pump(void *arg)
         rest(watch);
 }
 
-/* Called before the commit that the watch is not told. So what it has seen is the set's context as it still is. */
+/* This function runs before the commit that the watch skips, so the watch has seen the current context of the set. */
 static void fall_behind(cake__from_watch_t *watch)
 {
     cake_store_t *store = watch->keyspace->store;
@@ -637,7 +637,7 @@ void cake__watches_commit(cake__held_t *keyspace)
     cake__free(alloc, told);
 }
 
-/* Whether a later round tells the tombstone: the document itself was not told. */
+/* Returns whether a later round reports the tombstone, because the document itself has not been reported. */
 static bool is_told_later(const cake__from_watch_t *watch, const cake_change_t *change)
 {
     cake_id_t id;
@@ -741,7 +741,7 @@ void cake__keyspace_watches_free(cake__held_t *keyspace)
 
 /* ---- positions ----------------------------------------------------------------------------------------------------*/
 
-/* Whether the commit that is being told, or the round, has been told completely. */
+/* Returns whether the current commit or round has been reported completely. */
 static bool is_told(const cake__from_watch_t *watch)
 {
     bool is_whole =
@@ -749,8 +749,8 @@ static bool is_told(const cake__from_watch_t *watch)
     return is_whole && watch->round.at == watch->round.count;
 }
 
-/* A round that was told completely counts as seen. So a reader that comes back misses nothing, even if tombstones of
- * that round have been dropped. */
+/* A round that has been reported completely counts as seen. A reader that reconnects therefore misses nothing, even if
+ * tombstones of that round have been dropped. */
 void cake__from_watch_position(const cake__from_watch_t *watch, cake__buf_t *out)
 {
     const cake__held_t *keyspace = watch->keyspace;

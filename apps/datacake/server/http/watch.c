@@ -3,10 +3,10 @@
  * The node's loop appends to a watcher's text and resumes its connection; the connection's worker takes the text and
  * suspends the connection when there is none.
  *
- * Who watches from now on hears of each change: a client that reads too slowly fills its text up to WATCHER_BYTES, is
- * told that events were lost, and is cut. The id of each event is its position: who comes back with one is told what it
- * missed, and no faster than it reads. The position of a keyspace with many shards is long, so such a stream has an ID
- * only with a reset, and once a second.
+ * A watch without a position reports each change. If its client reads too slowly, the text grows to WATCHER_BYTES. The
+ * server then reports that events were lost, and closes the stream. The ID of each event is its position. A client that
+ * reconnects with an ID receives the changes that it has missed, as fast as it reads them. The position of a keyspace
+ * with many shards is long, so such a stream has an ID only with a reset, and once a second.
  *
  * A stream by shard has no IDs, because a browser would resume from the position of only one shard. Each of its events
  * has the position of its shard instead, as the shard's number, a colon and base64. */
@@ -402,8 +402,8 @@ static void on_shard_event(void *arg, const cake_shard_event_t *event)
     text_free(&data);
 }
 
-/* An id without an event, by which a client comes back that has heard of no change yet. Those that were told meanwhile
- * have later ones. */
+/* Sends an ID without an event, so that a client can reconnect before it has received a change. Changes that have been
+ * reported meanwhile have later IDs. */
 static void tell_where_it_begins(watcher_t *watcher)
 {
     text_t id = TEXT_INIT(0);
