@@ -1,4 +1,5 @@
 """Tests the commands, the HTTP routes and the findings of sharded keyspaces on real processes."""
+import concurrent.futures
 import json
 import pathlib
 import select
@@ -56,6 +57,18 @@ def test_a_keyspace_is_changed_and_deleted(cluster):
     assert get_status(nodes[2])["keyspaces"] == []
     assert nodes[2].get("orders", "key-0").status == 404
     refused(first.run("keyspace", "delete", "orders"), 1, "no sharded keyspace")
+
+
+def test_a_copy_fails_when_its_source_is_deleted(cluster):
+    (node,) = cluster.of(1, *MEMORY)
+    succeed(node, "keyspace", "create", "orders", "--shards", "4", "--replicas", "1")
+    fill(node, "orders")
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        copy = pool.submit(node.run, "keyspace", "copy", "orders", "orders2", "--replicas", "1", "--until-idle", "3600")
+        wait_for("the first pass of the copy", lambda: "now follows its changes" in node.log_tail(1000))
+        succeed(node, "keyspace", "delete", "orders")
+        refused(copy.result(), 5, "keyspace orders was deleted during the copy")
+    assert node.get("orders2", "key-0").status == 503
 
 
 def test_a_keyspace_follows_the_nodes(cluster):
@@ -156,6 +169,15 @@ def test_listings_watches_and_verify_cover_all_shards(cluster):
     result = first.run("export", "orders")
     assert result.status != 0 and "of keyspace orders: all its replicas (node 3) are down" in result.err, result.err
     assert first.run("verify").status != 0
+
+
+def test_verify_accepts_a_keyspace_that_only_a_watch_has_opened(cluster):
+    first, _ = cluster.of(2, *MEMORY)
+    connection = first.client()
+    connection.request("GET", "/watch/unwritten")
+    assert any(line.startswith(b"id: ") for line in connection.getresponse())
+    succeed(first, "verify")
+    connection.close()
 
 
 def test_a_silent_replica_delays_only_its_own_requests(cluster):
