@@ -1,5 +1,6 @@
 """Runs a keyspace or a Cassandra table behind one interface, and sends it quorum writes over the network."""
 import base64
+import binascii
 import contextlib
 import json
 import pathlib
@@ -43,13 +44,14 @@ class Replicated(System):
 
 # ---- Datacake --------------------------------------------------------------------------------------------------------
 
-# Each thread of wrk connects to one node.
+# Each thread of wrk connects to one node. If that node has a file of key numbers, the thread writes only those keys.
 WRK_SCRIPT = """
-local ports, keys, values = {%s}, %d, {%s}
-local threads, tails = 0, {}
+local ports, key_files, keys, values = {%s}, {%s}, %d, {%s}
+local threads, tails, numbers = 0, {}, {}
 function setup(thread)
     threads = threads + 1
     thread.addr = wrk.lookup("127.0.0.1", ports[threads])[1]
+    thread:set("key_file", key_files[threads] or false)
     thread:set("seed", os.time() * 100 + threads)
 end
 function init()
@@ -57,9 +59,13 @@ function init()
     for i, value in ipairs(values) do
         tails[i] = wrk.format("PUT", "?consistency=quorum", {}, value):sub(#"PUT " + 1)
     end
+    if key_file then
+        for line in io.lines(key_file) do numbers[#numbers + 1] = tonumber(line) end
+    end
 end
 function request()
-    return string.format("PUT /kv/%s/user:%%08d:profile%%s", math.random(keys) - 1, tails[math.random(#tails)])
+    local number = key_file and numbers[math.random(#numbers)] or math.random(keys) - 1
+    return string.format("PUT /kv/%s/user:%%08d:profile%%s", number, tails[math.random(#tails)])
 end
 """
 WRK_VALUES = 4096  # A batch between two nodes rarely has the same value twice, so compression gains nothing.
@@ -76,6 +82,7 @@ class Keyspace(Replicated):
         self.cluster = stack.enter_context(Cluster(program, parent=directory))
         self.servers = self.nodes = self.cluster.of(count)
         self.shards, self.keys, self.concurrency = shards, keys, concurrency
+        self.key_files: list[pathlib.Path] = []
         self.add_keyspace(KEYSPACE)
 
     def add_keyspace(self, name: str) -> None:
@@ -101,6 +108,15 @@ class Keyspace(Replicated):
         self.wait_for_balance()
         return node
 
+    def route_to_replicas(self) -> None:
+        """Makes the clients of each node write only the keys of its shards, so that no write is forwarded."""
+        shards = self.nodes[0].ask("GET", "/cluster/shards").json()["store"]["keyspaces"][0]["shards"]
+        replicas = [shard["replicas"] for shard in shards for _ in range(shard["slots"][0], shard["slots"][1] + 1)]
+        slots = [binascii.crc_hqx(key_of(number), 0) % len(replicas) for number in range(self.keys)]
+        self.key_files = [self.cluster.dir / f"keys-{node.id}" for node in self.nodes]
+        for node, path in zip(self.nodes, self.key_files):
+            path.write_text("".join(f"{number}\n" for number, slot in enumerate(slots) if node.id in replicas[slot]))
+
     def documents(self) -> list[int]:
         counts = [node.status()["store"]["live"] for node in self.nodes]
         assert sum(counts) == REPLICAS * self.keys, f"the nodes have {counts} documents"
@@ -123,7 +139,8 @@ class Keyspace(Replicated):
 
     def write(self, seconds: int) -> Load:
         script = self.cluster.dir / "writes.lua"
-        script.write_text(WRK_SCRIPT % (", ".join(str(node.http) for node in self.nodes), self.keys,
+        script.write_text(WRK_SCRIPT % (", ".join(str(node.http) for node in self.nodes),
+                                        ", ".join(json.dumps(str(path)) for path in self.key_files), self.keys,
                                         ", ".join(f'"{random_value()}"' for _ in range(WRK_VALUES)), KEYSPACE))
         report = output_of("wrk", "--threads", len(self.nodes), "--connections", self.concurrency, "--duration",
                            seconds, "--timeout", PATIENCE_S, "--script", script,
