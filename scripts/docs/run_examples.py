@@ -7,6 +7,7 @@ free and no process outlives it. Datacake must be installed. The code blocks of 
   sh blocks              run in order, in one shell, and every command must succeed
   a text block           is the expected output of the sh block before it in the same section; `...` matches any text
   <!-- not run -->       on the line before an sh block skips that block
+  <!-- example: NAME --> on the line before an sh block first copies the project's example of that name
   <!-- file: NAME -->    on the line before a block appends the block to the file NAME; if the project has an example
                          of that name, the two must be equal
 """
@@ -14,6 +15,7 @@ import dataclasses
 import os
 import pathlib
 import re
+import shlex
 import subprocess
 import sys
 import tempfile
@@ -47,6 +49,8 @@ def parse(page: pathlib.Path) -> tuple[list[Step], dict[str, str]]:
             files[name] = files[name] + gap + text if name in files else text
             steps.append(Step(f"cat >{name} <<'END OF FILE'\n{files[name]}END OF FILE\n"))
         elif language == "sh" and marker != "not run":
+            if marker.startswith("example: "):
+                steps.append(Step(f"cp {shlex.quote(str(ROOT / 'examples' / marker.removeprefix('example: ')))} .\n"))
             previous = Step(text)
             steps.append(previous)
         elif language == "text" and step is not None:
