@@ -73,7 +73,7 @@ static cake__trial_node_t *any_node(cake__trial_t *trial, cake__process_state_t 
     uint32_t first = (uint32_t)below(trial, trial->node_count);
     for (uint32_t i = 0; i < trial->node_count; i++) {
         cake__trial_node_t *node = trial->nodes[(first + i) % trial->node_count];
-        if (node->state == state && node->waiting == 0 && !cake__host_has_waiting_thread(node->host))
+        if (node->state == state && !cake__node_has_waiter(node))
             return node;
     }
     return NULL;
@@ -314,7 +314,7 @@ static void lose_registers(cake__trial_t *trial)
     if (trial->plan.has_versions && (trial->plan.kinds & CAKE_SIM_CLOCK) != 0)
         return; /* An earlier version could form a set that seems older than the UUID, which the node then refuses. */
     for (uint32_t i = 0; i < trial->node_count; i++) {
-        if (trial->nodes[i]->waiting > 0 || trial->nodes[i]->state == CAKE__IS_STARTING)
+        if (cake__node_has_waiter(trial->nodes[i]) || trial->nodes[i]->state == CAKE__IS_STARTING)
             return;
         if (trial->plan.has_versions && trial->nodes[i]->disk.backup != NULL)
             return; /* If no node has stored the UUID, the backup would belong to another cluster afterward. */
@@ -364,7 +364,7 @@ static void on_restored(void *arg)
     happening_t happening = take(arg);
     cake__trial_t *trial = happening.trial;
     cake__trial_node_t *node = happening.node;
-    bool is_busy = node->waiting > 0 || node->state == CAKE__IS_STARTING || node->state == CAKE__IS_LEAVING;
+    bool is_busy = cake__node_has_waiter(node) || node->state == CAKE__IS_STARTING || node->state == CAKE__IS_LEAVING;
     if (!trial->is_chaotic)
         return;
     if (is_busy) {
@@ -647,8 +647,7 @@ void cake__chaos_isolate(cake__trial_node_t *node, uint64_t duration_ms)
 void cake__chaos_crash(cake__trial_node_t *node)
 {
     cake__trial_t *trial = node->trial;
-    if (!trial->is_chaotic || trial->plan.crash_ms == 0 || node->state != CAKE__IS_UP || node->waiting > 0 ||
-        cake__host_has_waiting_thread(node->host))
+    if (!trial->is_chaotic || trial->plan.crash_ms == 0 || node->state != CAKE__IS_UP || cake__node_has_waiter(node))
         return;
     trial->result->crashes++;
     cake__node_crash(node, CAKE__CRASH_DRAWN);
@@ -659,7 +658,7 @@ void cake__chaos_pause(cake__trial_node_t *node, uint64_t duration_ms)
 {
     cake__trial_t *trial = node->trial;
     if (!trial->is_chaotic || trial->plan.pause_ms == 0 || node->state != CAKE__IS_UP || node->is_paused ||
-        node->waiting > 0 || cake__host_has_waiting_thread(node->host))
+        cake__node_has_waiter(node))
         return;
     stand_still(node);
     later(trial, duration_ms, on_resumed, (happening_t){.trial = trial, .node = node, .starts = node->starts});
@@ -668,7 +667,7 @@ void cake__chaos_pause(cake__trial_node_t *node, uint64_t duration_ms)
 void cake__chaos_restart(cake__trial_node_t *node)
 {
     cake__trial_t *trial = node->trial;
-    if (!trial->is_chaotic || node->waiting > 0 || cake__host_has_waiting_thread(node->host))
+    if (!trial->is_chaotic || cake__node_has_waiter(node))
         return;
     trial->result->stops++;
     cake__node_leave(node);

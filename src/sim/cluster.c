@@ -231,6 +231,11 @@ void cake__node_up(cake__trial_node_t *node, bool with_seeds)
 
 /* ---- ending -------------------------------------------------------------------------------------------------------*/
 
+bool cake__node_has_waiter(const cake__trial_node_t *node)
+{
+    return node->waiting > 0 || cake__host_has_waiting_thread(node->host);
+}
+
 void cake__node_crash(cake__trial_node_t *node, cake__crash_t how)
 {
     CAKE_ASSERT(node->state == CAKE__IS_UP || node->state == CAKE__IS_LEAVING);
@@ -335,7 +340,8 @@ void cake__node_impersonate(cake__trial_node_t *node)
  * refused, and has to be started again. */
 void cake__node_unrefuse(cake__trial_node_t *node)
 {
-    if (node->state != CAKE__IS_UP || node->waiting != 0 || !node->node->is_duplicate || node->trial->impostor != NULL)
+    if (node->state != CAKE__IS_UP || cake__node_has_waiter(node) || !node->node->is_duplicate ||
+        node->trial->impostor != NULL)
         return;
     cake__check_refusal(node);
     cake__replaced_end(node->trial); /* the old process has come back while this one was out of sight */

@@ -250,6 +250,8 @@ bool cake__has_given_way(cake__trial_t *trial, char *why, size_t size); /* the p
 void cake__replaced_end(cake__trial_t *trial);
 void cake__node_unrefuse(cake__trial_node_t *node);            /* stops one that was refused for its id */
 void cake__node_up(cake__trial_node_t *node, bool with_seeds); /* from outside of events; tries again when it fails */
+/* Returns whether a thread waits for the node. Such a node must not crash or stop. */
+bool cake__node_has_waiter(const cake__trial_node_t *node);
 void cake__node_crash(cake__trial_node_t *node, cake__crash_t how);
 void cake__node_leave(cake__trial_node_t *node);          /* gracefully, in its own time */
 bool cake__node_is_ready(const cake__trial_node_t *node); /* up, joined, and knows all others as replicas */
