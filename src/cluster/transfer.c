@@ -240,17 +240,26 @@ int cake__transfer_read(cake__transfer_t *transfer, cake__store_shard_t *shard, 
     return err;
 }
 
-/* A round takes records for about half of the memory that the store grants its pending writes. */
+/* A round takes records for at most half of the memory that the store grants its pending writes. A larger record gets
+ * a round of its own, and so fits wherever a client could write it. */
 static int write_round(call_t *call, cake__sharded_t *keyspace, cake__reader_t *reader)
 {
     const size_t limit = call->transfer->store->options.pending_bytes / 2;
     cake__page_record_t record;
-    for (size_t bytes = 0; bytes <= limit && cake__get_page_record(reader, &record);) {
+    for (size_t bytes = 0;;) {
+        const cake__reader_t before = *reader;
+        if (!cake__get_page_record(reader, &record))
+            break;
+        const size_t size = sizeof(cake__write_item_t) + record.key.len + record.value.len;
+        if (bytes > 0 && bytes + size > limit) {
+            *reader = before;
+            break;
+        }
         cake__store_shard_t *shard = cake__shard_of_record(keyspace, record.key);
         if (call->parts[shard->index].shard == NULL)
             begin_part(&call->parts[shard->index], call, shard, CAKE__PAGE_LOAD);
         cake__put_page_record(&call->parts[shard->index].body, &record);
-        bytes += sizeof(cake__write_item_t) + record.key.len + record.value.len;
+        bytes += size;
     }
     const int err = reader->err != 0 ? reader->err : send_patiently(call, is_transient);
     for (size_t i = 0; i < call->part_count; i++) {

@@ -315,7 +315,7 @@ static void a_copy_fits_into_a_small_limit_for_pending_writes(void **state)
     const cake_copy_options_t options = {.size = sizeof options, .from = "plain", .to = "ks"};
     sharded_open(&voting, 3, 1, 3, NULL);
     for (char key[2] = "0"; key[0] <= 'z'; key[0]++)
-        assert_int_equal(put(&voting, 1, "plain", key, 100), 0);
+        assert_int_equal(put(&voting, 1, "plain", key, key[0] % 10 == 0 ? 6500 : 100), 0); /* A large one fits alone. */
     assert_int_equal(cake_keyspace_copy(node_at(&voting, 1), &options, NULL), 0);
     assert_int_equal(stamp_of(&voting, 2, "ks", "z"), stamp_of(&voting, 2, "plain", "z"));
     voting_close(&voting);
