@@ -302,16 +302,20 @@ static int check_place(cake__trial_node_t *node, uint32_t place, cake__shown_t *
     return err;
 }
 
-/* A forwarded read may be the first use of a connection that has broken silently during the faults. */
+/* A forwarded read may be the first use of a connection that has broken silently during the faults. On slow links, it
+ * may also exceed a timeout of only four round trips, because its request and its reply each wait for an earlier
+ * message. A repetition must then succeed soon. */
 static int check_place_patiently(cake__trial_node_t *node, uint32_t place, cake__shown_t *shown)
 {
     cake__trial_t *trial = node->trial;
-    for (;;) {
+    const bool is_timeout_short = trial->plan.timeout_ms * CAKE_NS_PER_MS <= 8 * trial->plan.latency_max_ns;
+    for (unsigned attempts = 1;; attempts++) {
         const uint64_t now_ns = cake__world_now_ns(trial->world);
         const int err = check_place(node, place, shown);
-        if (err != CAKE_ECONSISTENCY || !cake__waive(trial, "error-on-stale-connection",
-                                                     cake__world_has_had_silent_break(
-                                                         trial->world, now_ns - cake__min_u64(now_ns, CAKE__STALE_NS))))
+        const bool may_be_stale =
+            cake__world_has_had_silent_break(trial->world, now_ns - cake__min_u64(now_ns, CAKE__STALE_NS));
+        if (err != CAKE_ECONSISTENCY || !(cake__waive(trial, "error-on-stale-connection", may_be_stale) ||
+                                          cake__waive(trial, "error-after-delay", is_timeout_short && attempts < 4)))
             return err;
     }
 }
