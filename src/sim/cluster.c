@@ -185,7 +185,7 @@ static void forget_process(cake__trial_node_t *node)
     cake__kinds_gone(node);
     cake__registers_gone(node);
     cake__settings_gone(node);
-    node->is_forgetting = node->is_asking = node->is_streaming = false;
+    node->is_forgetting = node->is_asking = node->is_streaming = node->is_changing_keyspace = false;
     node->pauses = 0;
     node->read_floor = 0; /* reads may give other nodes' stamps: no promise across restarts */
     node->is_paused = node->is_slow = node->is_stopped = false;

@@ -222,8 +222,8 @@ struct cake__trial_node {
     struct cake__follower *follower;
     cake_hlc_t *told, *written; /* last stamps per key, in this run: told by the watch; written to the disk */
     uint32_t waiting;           /* application threads that wait for it: it is not crashed or stopped meanwhile */
-    cake_post_t stop_post, forget_post;
-    bool is_forgetting, is_retrying;
+    cake_post_t stop_post, forget_post, keyspace_post;
+    bool is_forgetting, is_retrying, is_changing_keyspace;
     uint16_t forget_id;
     bool is_stopped;  /* gracefully; its environment closes in a later event */
     uint32_t pauses;  /* of this process */

@@ -39,13 +39,14 @@ static void on_outcome(int err, const cake_cluster_outcome_t *outcome, void *nod
 }
 
 /* A keyspace keeps at least two replicas, because the checkers expect that it survives the loss of a disk. */
-static void on_change(void *arg)
+static void start_change(void *arg)
 {
-    cake__trial_t *trial = arg;
-    cake__trial_node_t *node = cake__next_client(trial, CAKE__TRIAL_DRAW_SHARDS, CHANGE_MS, on_change);
+    cake__trial_node_t *node = arg;
+    cake__trial_t *trial = node->trial;
+    node->is_changing_keyspace = false;
     const cake__observed_space_t *space = &trial->shards->spaces[below(trial, trial->shards->space_count)];
     const bool deletes = below(trial, 3) == 0;
-    if (node == NULL || (!deletes && space->replicas < 2))
+    if (!trial->is_chaotic || node->state != CAKE__IS_UP || (!deletes && space->replicas < 2))
         return;
     const cake_cluster_operation_t operation = {.size = sizeof operation,
                                                 .action = deletes ? CAKE_CLUSTER_DELETE_KEYSPACE
@@ -55,6 +56,19 @@ static void on_change(void *arg)
                                                 .confirm = true,
                                                 .timeout_ms = TIMEOUT_MS};
     (void)cake_cluster_operate_async(node->node, &operation, on_outcome, node);
+}
+
+/* The change starts on the node's event loop. A call from here would block the run for as long as that node is paused. */
+static void on_change(void *arg)
+{
+    cake__trial_t *trial = arg;
+    cake__trial_node_t *node = cake__next_client(trial, CAKE__TRIAL_DRAW_SHARDS, CHANGE_MS, on_change);
+    if (node == NULL || node->is_changing_keyspace)
+        return;
+    node->is_changing_keyspace = true;
+    node->keyspace_post = (cake_post_t){.fn = start_change, .arg = node};
+    cake_env_t *env = cake__host_env(node->host);
+    env->ops->post(env, &node->keyspace_post);
 }
 
 void cake__keyspace_changes_start(cake__trial_t *trial)
