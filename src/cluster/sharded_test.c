@@ -376,6 +376,27 @@ static void a_quorum_read_survives_any_replica_that_hangs(void **state)
     voting_close(&voting);
 }
 
+/* Three of the five replicas remain, so a voter may have to wait for each of the other two before it has its quorum. */
+static void a_quorum_read_survives_any_two_replicas_that_hang(void **state)
+{
+    voting_t voting = {0};
+    sharded_open(&voting, 6, 1, 5, NULL);
+    const int outsider = find_node(&voting, "key", false);
+    assert_int_equal(put_text(&voting.cluster, outsider, "key", "v", CAKE_ALL), 0);
+    for (int round = 0; round < 6 * 6 * 6; round++) {
+        const int reader = 1 + round % 6, first = 1 + round / 6 % 6, second = 1 + round / 36;
+        if (first >= second || first == outsider || second == outsider || reader == first || reader == second)
+            continue;
+        cake__host_pause(cake__world_host(voting.cluster.world, (uint32_t)first));
+        cake__host_pause(cake__world_host(voting.cluster.world, (uint32_t)second));
+        assert_quorum(&voting, reader, "key", "v");
+        cake__host_resume(cake__world_host(voting.cluster.world, (uint32_t)first));
+        cake__host_resume(cake__world_host(voting.cluster.world, (uint32_t)second));
+        pass_ms(&voting, 5000);
+    }
+    voting_close(&voting);
+}
+
 /* ---- The rules of moves, with a test in place of the planner ---- */
 
 static void open_without_planner(voting_t *voting)
@@ -653,6 +674,7 @@ int main(void)
         cmocka_unit_test(old_failures_of_a_disk_cancel_no_move),
         cmocka_unit_test(a_new_replica_gives_up_a_source_that_has_erased_its_copy),
         cmocka_unit_test(a_quorum_read_survives_any_replica_that_hangs),
+        cmocka_unit_test(a_quorum_read_survives_any_two_replicas_that_hang),
         cmocka_unit_test(the_joint_phase_requires_both_majorities),
         cmocka_unit_test(a_response_under_a_newer_plan_does_not_count),
         cmocka_unit_test(a_new_replica_hears_half_of_the_replicas_that_have_stored_the_epoch),

@@ -47,7 +47,8 @@ typedef struct {
     cake_timer_t timer;
     uint64_t deadline_ns;
     cake__peer_t *peer; /* This is the chosen voter, or NULL for this node. */
-    uint64_t id;        /* The ID is 0 unless the request has been sent. */
+    uint64_t id;        /* The ID is 0 unless a reply may arrive. A repeatable request keeps it for all voters. */
+    bool is_sent;       /* The request waits for the reply of the chosen voter. */
     uint64_t message;   /* The request has left in this message to the peer. */
     cake_hlc_t stamp_limit;
     uint64_t epoch;          /* The next three sets refer to the layout of this epoch. */
@@ -64,11 +65,18 @@ typedef struct {
 
 /* ---- The origin -------------------------------------------------------------------------------------------------- */
 
-static void withdraw(request_t *request)
+static void release_id(request_t *request)
 {
     if (request->id != 0)
         (void)cake__map_remove_u64(&forwarding_of(request->shard->store)->by_id, request->id);
     request->id = 0;
+}
+
+static void withdraw(request_t *request)
+{
+    if (!request->spec.is_repeatable)
+        release_id(request);
+    request->is_sent = false;
     cake__list_remove(&request->queue_link);
     request->shard->store->env->ops->timer_cancel(request->shard->store->env, &request->timer);
 }
@@ -78,6 +86,7 @@ static void finish(request_t *request, const cake__forward_outcome_t *result)
     cake_store_t *store = request->shard->store;
     CAKE_ASSERT(forwarding_of(store)->origin_bytes >= sizeof *request + request->spec.body.len);
     withdraw(request);
+    release_id(request);
     cake__list_remove(&request->link);
     forwarding_of(store)->origin_bytes -= sizeof *request + request->spec.body.len;
     cake__forward_outcome_t outcome = *result;
@@ -158,12 +167,12 @@ static void time_out(request_t *request)
 {
     char text[CAKE__SHARD_TEXT_MAX];
     const cake__store_shard_t *shard = request->shard;
-    if (request->id != 0 && !request->spec.is_repeatable) {
+    if (request->is_sent && !request->spec.is_repeatable) {
         (void)cake_node_observe(shard->store->node, request->stamp_limit);
         fail(request, CAKE_EUNCERTAIN,
              cake__shard_say(shard, text, "node %u did not reply in time, so the outcome of the request is unknown",
                              voter_of(request)));
-    } else if (request->id == 0 && request->refusal != 0) {
+    } else if (!request->is_sent && request->refusal != 0) {
         fail_with_refusal(request);
     } else if (request->spec.read_level != CAKE_NONE) {
         fail_at_level(request, CAKE_ECONSISTENCY);
@@ -177,7 +186,7 @@ static void time_out(request_t *request)
 static void arm_timer(request_t *request, uint64_t delay_ms)
 {
     cake_env_t *env = request->shard->store->env;
-    const uint64_t end_ns = request->deadline_ns + (request->id != 0 ? RETURN_MS * CAKE_NS_PER_MS : 0);
+    const uint64_t end_ns = request->deadline_ns + (request->is_sent ? RETURN_MS * CAKE_NS_PER_MS : 0);
     env->ops->timer_arm(env, &request->timer, cake__min_u64(cake__deadline_ns(env, delay_ms), end_ns));
 }
 
@@ -204,25 +213,22 @@ static void on_timer(void *arg)
 {
     request_t *request = arg;
     const uint64_t now_ns = cake__now_ns(request->shard->store->env);
-    if (now_ns >= request->deadline_ns + (request->id != 0 ? RETURN_MS * CAKE_NS_PER_MS : 0)) {
+    if (now_ns >= request->deadline_ns + (request->is_sent ? RETURN_MS * CAKE_NS_PER_MS : 0)) {
         time_out(request);
         return;
     }
-    if (request->id == 0 && !cake__list_is_linked(&request->queue_link)) {
+    if (!request->is_sent && !cake__list_is_linked(&request->queue_link)) {
         make_due(request); /* A pause has ended. */
         return;
     }
     const cake__store_shard_t *shard = request->shard;
     const cake__members_t others = cake__layout_voters(&shard->layout) & cake__shard_live_members(shard) &
                                    ~request->tried & ~chosen_member(request);
-    const bool may_leave = request->id == 0 || request->spec.is_repeatable;
-    if (may_leave && others != 0 && now_ns < request->deadline_ns) {
-        /* The next voter may need as long as this wait to find out that the same node is slow. */
-        request->spec.patience_ms = cake__min_u64(2 * request->spec.patience_ms, CAKE__TIME_MAX_MS);
+    const bool may_leave = !request->is_sent || request->spec.is_repeatable;
+    if (may_leave && others != 0 && now_ns < request->deadline_ns)
         try_another(request);
-    } else {
+    else
         arm_timer(request, request->spec.patience_ms);
-    }
 }
 
 static bool is_unwell(const cake__peer_t *peer)
@@ -330,16 +336,20 @@ static demand_t demand_of(const request_t *request)
 /* Gives the request an ID, and returns the time that is left for it, or 0 if there is no memory. */
 static uint64_t mark_as_sent(request_t *request)
 {
-    CAKE_ASSERT(request->id == 0); /* At most one voter may reply to a request. */
+    CAKE_ASSERT(!request->is_sent);
+    CAKE_ASSERT(request->id == 0 || request->spec.is_repeatable); /* At most one voter may reply to a write. */
     cake_store_t *store = request->shard->store;
     cake__forwarding_t *forwarding = forwarding_of(store);
     const uint64_t now_ns = cake__min_u64(cake__now_ns(store->env), request->deadline_ns);
     const uint64_t left_ms = (request->deadline_ns - now_ns) / CAKE_NS_PER_MS + 1;
     if (forwarding->next_id == 0)
         forwarding->next_id = store->actor >> 1 | 1; /* A reply to an earlier process must not match. */
-    if (cake__map_put_u64(&forwarding->by_id, forwarding->next_id, request) != 0)
-        return 0;
-    request->id = forwarding->next_id++;
+    if (request->id == 0) {
+        if (cake__map_put_u64(&forwarding->by_id, forwarding->next_id, request) != 0)
+            return 0;
+        request->id = forwarding->next_id++;
+    }
+    request->is_sent = true;
     request->stamp_limit =
         request->spec.is_repeatable ? UINT64_MAX : clock_now(store) + cake_hlc_from_parts(left_ms, 0);
     return left_ms;
@@ -418,15 +428,17 @@ static void avoid_voter(request_t *request)
     make_due(request);
 }
 
-void cake__forward_take_reply(cake_store_t *store, uint64_t id, int refusal, cake_slice_t body)
+void cake__forward_take_reply(cake_store_t *store, uint16_t voter, uint64_t id, int refusal, cake_slice_t body)
 {
     request_t *request = cake__map_get_u64(&forwarding_of(store)->by_id, id);
     if (request == NULL)
         return;
     if (refusal == 0) {
-        finish(request, &(cake__forward_outcome_t){.message = "", .body = body, .node_id = voter_of(request)});
+        finish(request, &(cake__forward_outcome_t){.message = "", .body = body, .node_id = voter});
         return;
     }
+    if (!request->is_sent || voter != voter_of(request))
+        return; /* The request has already left this voter. */
     if (refusal == IS_BEHIND) {
         avoid_voter(request);
         return;
@@ -486,7 +498,7 @@ void cake__forwards_forget(cake__peer_t *peer)
     CAKE_LIST_FOR_EACH(link, &forwarding_of(peer->store)->all)
     {
         request_t *request = CAKE_CONTAINER_OF(link, request_t, link);
-        if (request->peer == peer && request->id != 0 && request->spec.is_repeatable)
+        if (request->peer == peer && request->is_sent && request->spec.is_repeatable)
             make_due(request);
     }
 }
@@ -502,7 +514,7 @@ static void take_item(cake__peer_t *peer, bool is_ahead, cake__reader_t *reader)
         const int refusal = -(int)cake__get_u8(reader);
         const cake_slice_t body = cake__get_string(reader, CAKE__FORWARD_BYTES_MAX);
         if (reader->err == 0)
-            cake__forward_take_reply(store, id, refusal, body);
+            cake__forward_take_reply(store, peer->node_id, id, refusal, body);
         return;
     }
     cake__forwarded_t request = {.origin = peer->node_id};
@@ -552,8 +564,8 @@ static void recall_requests(cake__peer_t *peer, bool is_undelivered, bool is_ref
     {
         request_t *request = CAKE_CONTAINER_OF(link, request_t, link);
         const bool is_queued =
-            request->id == 0 && request->timer.is_armed && cake__list_is_linked(&request->queue_link);
-        const bool was_in_message = request->id != 0 && request->message == peer->sharding.message_count;
+            !request->is_sent && request->timer.is_armed && cake__list_is_linked(&request->queue_link);
+        const bool was_in_message = request->is_sent && request->message == peer->sharding.message_count;
         if (request->peer != peer ||
             !(is_queued || (was_in_message && (is_undelivered || request->spec.is_repeatable))))
             continue;
@@ -681,7 +693,7 @@ void cake__forwarding_stop(cake_store_t *store)
     store->env->ops->defer_cancel(store->env, &forwarding->flush);
     while (!cake__list_is_empty(&forwarding->all)) {
         request_t *request = CAKE_CONTAINER_OF(forwarding->all.next, request_t, link);
-        const int err = request->id != 0 && !request->spec.is_repeatable ? CAKE_EUNCERTAIN : CAKE_ECLOSED;
+        const int err = request->is_sent && !request->spec.is_repeatable ? CAKE_EUNCERTAIN : CAKE_ECLOSED;
         fail(request, err, cake_strerror(err));
     }
     CAKE_LIST_FOR_EACH(link, &store->peers->all)

@@ -7,6 +7,9 @@
  * Only one message to a peer is in flight, so requests arrive in order and share messages under load. A slow request
  * delays no other reply.
  *
+ * If a voter is slow, a request that changes nothing also goes to the next voter, and the first reply counts. The slow
+ * voter may only be waiting for a replica that hangs, and is then the first to reply.
+ *
  * A voter that is behind (poll.h) refuses the requests of other nodes, as long as the origin can try a current voter.
  * Writes follow the same rule, because many of them read, and because a read should find the writes of its client.
  * During a *quorum scan* of the origin, no voter lists records unless it has the writes up to the start of that scan.

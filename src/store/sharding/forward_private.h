@@ -38,7 +38,7 @@ static inline cake_hlc_t clock_now(const cake_store_t *store)
 }
 
 /* Passes the reply or the refusal of a voter to the request with this ID, unless that request has ended. */
-void cake__forward_take_reply(cake_store_t *store, uint64_t id, int refusal, cake_slice_t body);
+void cake__forward_take_reply(cake_store_t *store, uint16_t voter, uint64_t id, int refusal, cake_slice_t body);
 
 /* Runs or refuses a request. `origin` is NULL if the request comes from this node. */
 void cake__forward_serve(cake_store_t *store, cake__peer_t *origin, uint64_t id, unsigned kind, demand_t demand,

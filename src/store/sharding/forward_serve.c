@@ -29,7 +29,7 @@ void cake__forward_free_reply(cake_store_t *store, cake__list_t *link)
 bool cake__forward_send_reply(cake_store_t *store, cake__peer_t *origin, uint64_t id, int refusal, cake_slice_t body)
 {
     if (origin == NULL) {
-        cake__forward_take_reply(store, id, refusal, body);
+        cake__forward_take_reply(store, store->node->id, id, refusal, body);
         return true;
     }
     const size_t most = body.len + 2 + sizeof id + CAKE__VARINT_MAX;
