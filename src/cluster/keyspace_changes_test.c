@@ -276,6 +276,30 @@ static void a_keyspace_that_is_deleted_right_after_its_creation_stays_deleted(vo
     voting_close(&voting);
 }
 
+static void a_node_that_has_not_joined_waits_for_the_plan(void **state)
+{
+    voting_t voting = {0};
+    sharded_open(&voting, 3, SHARDS, 3, NULL);
+    cluster_add(&voting.cluster);
+    for (uint32_t id = 1; id <= 3; id++)
+        cake__host_pause(cake__world_host(voting.cluster.world, id));
+    cluster_start(&voting.cluster, 4);
+    open_registers(&voting, 4);
+    cake_cluster_operation_t operations[] = {alter(2), deletion};
+    for (size_t i = 0; i < 2; i++) {
+        cake_cluster_outcome_t outcome = CAKE_CLUSTER_OUTCOME_INIT;
+        operations[i].size = sizeof operations[i];
+        operations[i].keyspace = "ks";
+        operations[i].timeout_ms = 1000;
+        assert_int_equal(cake_cluster_operate(voting.cluster.members[4].node, &operations[i], &outcome),
+                         CAKE_ETIMEDOUT);
+        assert_non_null(strstr(outcome.message, "waiting for this node to join"));
+    }
+    for (uint32_t id = 1; id <= 3; id++)
+        cake__host_resume(cake__world_host(voting.cluster.world, id));
+    voting_close(&voting);
+}
+
 static void a_deletion_reserves_the_name_while_a_node_is_down(void **state)
 {
     voting_t voting = {0};
@@ -441,6 +465,7 @@ int main(void)
         cmocka_unit_test(the_nodes_of_a_lost_data_center_are_removed_one_at_a_time),
         cmocka_unit_test(a_keyspace_that_is_deleted_right_after_its_creation_stays_deleted),
         cmocka_unit_test(a_deletion_frees_the_name_and_spares_the_other_keyspaces),
+        cmocka_unit_test(a_node_that_has_not_joined_waits_for_the_plan),
         cmocka_unit_test(a_deletion_reserves_the_name_while_a_node_is_down),
         cmocka_unit_test(a_removed_node_brings_back_no_deleted_keyspace),
         cmocka_unit_test(a_restart_does_not_interrupt_the_erasure_of_a_missed_deletion),

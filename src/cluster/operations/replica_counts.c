@@ -43,6 +43,8 @@ int cake__counts_check_request(cake__operation_t *operation)
         return cake__operation_say(
             operation, CAKE_EINVAL,
             "a sharded keyspace requires a store, and registers that were opened with that store");
+    if (!operation->parts.store->is_joined) /* The node may not know the keyspaces of the cluster yet. */
+        return cake__operation_wait(operation, "waiting for this node to join the cluster");
     return 0;
 }
 
