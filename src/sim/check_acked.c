@@ -66,12 +66,18 @@ bool cake__disk_has(const cake__trial_node_t *node, const cake__op_t *op)
     return true;
 }
 
+/* Returns the node's view of a peer, or NULL. A writer may be stopping when its reply arrives, and have freed its store. */
+static const cake__peer_t *find_peer(const cake__trial_node_t *node, uint16_t id)
+{
+    return node->store != NULL && node->disk.is_open ? cake__peer_find(node->store, id) : NULL;
+}
+
 /* The last checker stops a node. The other nodes may then remove that node, after which it is no longer a replica. */
 static bool is_removed_at_end(const cake__trial_node_t *node, const cake__trial_node_t *writer)
 {
     if (!node->trial->is_last_round || node->state == CAKE__IS_UP || node == writer || writer->store == NULL)
         return false;
-    const cake__peer_t *peer = cake__peer_find(writer->store, node->id);
+    const cake__peer_t *peer = find_peer(writer, node->id);
     return peer == NULL || !peer->is_replica;
 }
 
@@ -131,8 +137,7 @@ static bool can_be_counted(const cake__trial_t *trial, const cake__op_t *op)
 static bool talks_to_duplicate(const cake__trial_t *trial, const cake__trial_node_t *node)
 {
     const cake_store_t *duplicate = trial->impostor_store;
-    const cake__peer_t *peer =
-        duplicate == NULL || node->store == NULL ? NULL : cake__peer_find(node->store, cake_node_id(duplicate->node));
+    const cake__peer_t *peer = duplicate == NULL ? NULL : find_peer(node, cake_node_id(duplicate->node));
     return peer != NULL && peer->actor == duplicate->actor;
 }
 
