@@ -24,7 +24,9 @@ static bool is_calm(const cake__trial_t *trial)
 void cake__check_refusal(const cake__trial_node_t *node)
 {
     cake__trial_t *trial = node->trial;
-    const bool has_any_been_away = trial->result->partitions + trial->result->crashes + trial->result->stops > 0;
+    const bool has_failed_start = trial->replaced != NULL && node->starts > trial->replaced->starts + 1;
+    const bool has_any_been_away =
+        trial->result->partitions + trial->result->crashes + trial->result->stops > 0 || has_failed_start;
     if (trial->was_replaced_in_time && !cake__waive(trial, "unchecked-refusal", node->pauses > 0 || has_any_been_away))
         cake__violation(trial, "membership", "node %u gave up its id to the process that it had replaced", node->id);
 }
