@@ -76,10 +76,11 @@ typedef struct cake__span {
 /* A read has found this in one place, which is an element, or the value of a string or counter. */
 typedef struct cake__shown {
     bool exists;
-    int64_t put;        /* This is the value of the put, CAKE__ANY_PUT, or 0 if no put is shown. */
-    int64_t increments; /* Each increment that is shown has set its bit. */
-    cake_hlc_t hlc;     /* This is the timestamp of the put, or 0 if the interface does not report it. */
-    uint64_t ends_ms;   /* This is the put's own expiry time. */
+    int64_t put;          /* This is the value of the put, CAKE__ANY_PUT, or 0 if no put is shown. */
+    int64_t increments;   /* Each increment that is shown has set its bit. */
+    cake_hlc_t hlc;       /* This is the timestamp of the put, or 0 if the interface does not report it. */
+    uint64_t ends_ms;     /* This is the put's own expiry time. */
+    uint64_t key_ends_ms; /* The final reads note the expiry time of the whole key here, or 0 if it has none. */
 } cake__shown_t;
 
 typedef struct cake__sight {

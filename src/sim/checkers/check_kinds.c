@@ -298,7 +298,7 @@ static int check_place(cake__trial_node_t *node, uint32_t place, cake__shown_t *
         cake_types_ends(cake__kind_types(node, place), cake__kind_public(place), cake__kind_whole_key(place), &ends_ms);
     if (err == 0)
         check_ttl(&ask, ends_ms);
-    shown->ends_ms ^= cake__mix64(ends_ms); /* to compare nodes by */
+    shown->key_ends_ms = ends_ms;
     return err;
 }
 
@@ -353,6 +353,21 @@ static bool shows_expired_value(const cake__trial_node_t *node, uint32_t place)
     return false;
 }
 
+/* Forwarded reads need time, so a value can expire between the final reads of two nodes. The model has checked each of
+ * these reads. */
+static bool has_expired_since(const cake__trial_node_t *node, const cake__shown_t *earlier)
+{
+    const uint64_t now_ms = cake__wall_ms(node->store->env);
+    return node->trial->shards != NULL && earlier->exists &&
+           (earlier->ends_ms <= now_ms || (earlier->key_ends_ms != 0 && earlier->key_ends_ms <= now_ms));
+}
+
+static bool are_equal(const cake__shown_t *a, const cake__shown_t *b)
+{
+    return a->hlc == b->hlc && a->ends_ms == b->ends_ms && a->key_ends_ms == b->key_ends_ms && a->put == b->put &&
+           a->increments == b->increments;
+}
+
 void cake__check_kinds(cake__trial_t *trial)
 {
     cake__shown_t first[CAKE__KIND_PLACES] = {0}, shown[CAKE__KIND_PLACES] = {0};
@@ -363,8 +378,8 @@ void cake__check_kinds(cake__trial_t *trial)
                 cake__waive(trial, "unchecked-expired-value",
                             shows_expired_value(trial->nodes[shown[place].exists ? i : 0], place)))
                 continue;
-            if (shown[place].hlc != first[place].hlc || shown[place].ends_ms != first[place].ends_ms ||
-                shown[place].put != first[place].put || shown[place].increments != first[place].increments)
+            if (!are_equal(&shown[place], &first[place]) &&
+                !cake__waive(trial, "unchecked-expired-value", has_expired_since(trial->nodes[i], &first[place])))
                 cake__violation(trial, "kinds", "nodes 1 and %u disagree about %s %u", trial->nodes[i]->id,
                                 cake__kind_names[cake__kind_of(place)], (unsigned)place);
         }
