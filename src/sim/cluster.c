@@ -199,6 +199,7 @@ static void give_up_start(cake__trial_node_t *node, int err)
     cake__note_of(node, CAKE__MARK_EVENT, "cannot start: %s", cake_err_name(err));
     retry_later(node);
     if (node->node != NULL) {
+        node->was_refused_at_start |= node->node->is_duplicate;
         node->state = CAKE__IS_UP;
         cake__node_leave(node);
         return;
@@ -340,6 +341,10 @@ void cake__node_impersonate(cake__trial_node_t *node)
  * refused, and has to be started again. */
 void cake__node_unrefuse(cake__trial_node_t *node)
 {
+    if (node->was_refused_at_start) { /* On slow links, each start fails in this way while the other process runs. */
+        node->was_refused_at_start = false;
+        cake__replaced_end(node->trial);
+    }
     if (node->state != CAKE__IS_UP || cake__node_has_waiter(node) || !node->node->is_duplicate ||
         node->trial->impostor != NULL)
         return;

@@ -224,6 +224,7 @@ struct cake__trial_node {
     uint32_t waiting;           /* application threads that wait for it: it is not crashed or stopped meanwhile */
     cake_post_t stop_post, forget_post, keyspace_post;
     bool is_forgetting, is_retrying, is_changing_keyspace;
+    bool was_refused_at_start; /* A start has failed because another process had the ID. */
     uint16_t forget_id;
     bool is_stopped;  /* gracefully; its environment closes in a later event */
     uint32_t pauses;  /* of this process */
