@@ -302,9 +302,9 @@ static int check_place(cake__trial_node_t *node, uint32_t place, cake__shown_t *
     return err;
 }
 
-/* A forwarded read may be the first use of a connection that has broken silently during the faults. On slow links, it
- * may also exceed a timeout of only four round trips, because its request and its reply each wait for an earlier
- * message. A repetition must then succeed soon. */
+/* A forwarded read may use a connection that has stalled or broken silently during the faults. On slow links, it may
+ * also exceed a timeout of only four round trips, because its request and its reply each wait for an earlier message.
+ * A repetition must then succeed soon. */
 static int check_place_patiently(cake__trial_node_t *node, uint32_t place, cake__shown_t *shown)
 {
     cake__trial_t *trial = node->trial;
@@ -315,6 +315,7 @@ static int check_place_patiently(cake__trial_node_t *node, uint32_t place, cake_
         const bool may_be_stale =
             cake__world_has_had_silent_break(trial->world, now_ns - cake__min_u64(now_ns, CAKE__STALE_NS));
         if (err != CAKE_ECONSISTENCY || !(cake__waive(trial, "error-on-stale-connection", may_be_stale) ||
+                                          cake__excuse_error(trial, CAKE__BY_NETWORK, now_ns) ||
                                           cake__waive(trial, "error-after-delay", is_timeout_short && attempts < 4)))
             return err;
     }
