@@ -483,6 +483,41 @@ static void a_response_under_a_newer_plan_does_not_count(void **state)
     voting_close(&voting);
 }
 
+static void keep_error(const cake_result_t *result, void *err)
+{
+    *(int *)err = result->err;
+    cake_doc_free(result->err == 0 ? result->docs[0] : NULL);
+}
+
+static int change_disk(void *arg)
+{
+    cake__store_shard_t *shard = arg;
+    shard->store->sharding->disk++;
+    cake__shard_take_role(shard);
+    return 0;
+}
+
+/* The epoch stays the same, but the plan no longer lists the disk of node 1. */
+static void a_read_ends_when_its_node_stops_being_a_replica(void **state)
+{
+    voting_t voting = {0};
+    int err = CAKE_EBUSY;
+    open_without_planner(&voting);
+    impose(&voting, "1234", CAKE__SHARD_STABLE, "123", "", "");
+    assert_int_equal(put_text(&voting.cluster, 1, "key", "v", CAKE_ALL), 0);
+    cake_store_t *store = store_at(&voting, 1);
+    for (uint32_t id = 2; id <= 3; id++)
+        cake__host_pause(cake__world_host(voting.cluster.world, id));
+    assert_int_equal(cake_store_get_at_async(store, "ks", cake_key_str("key"), CAKE_QUORUM, keep_error, &err), 0);
+    pass_ms(&voting, 10);
+    assert_int_equal(cake__store_run(store, change_disk, shard_at(&voting, 1, "key")), 0);
+    for (uint32_t id = 2; id <= 3; id++)
+        cake__host_resume(cake__world_host(voting.cluster.world, id));
+    pass_ms(&voting, 200);
+    assert_int_equal(err, 0);
+    voting_close(&voting);
+}
+
 static void a_new_replica_hears_half_of_the_replicas_that_have_stored_the_epoch(void **state)
 {
     voting_t voting = {0};
@@ -677,6 +712,7 @@ int main(void)
         cmocka_unit_test(a_quorum_read_survives_any_two_replicas_that_hang),
         cmocka_unit_test(the_joint_phase_requires_both_majorities),
         cmocka_unit_test(a_response_under_a_newer_plan_does_not_count),
+        cmocka_unit_test(a_read_ends_when_its_node_stops_being_a_replica),
         cmocka_unit_test(a_new_replica_hears_half_of_the_replicas_that_have_stored_the_epoch),
         cmocka_unit_test(purges_wait_for_new_and_former_replicas_of_the_newest_epoch),
         cmocka_unit_test(malformed_messages_do_no_harm),

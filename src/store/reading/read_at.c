@@ -93,6 +93,7 @@ void cake__read_at_release(cake__read_at_t *read)
     cake_store_t *store = read->store;
     if (--read->running > 0)
         return;
+    CAKE_ASSERT(read->is_over);
     free_best(read);
     cake__free(store->alloc, read->asked);
     cake__tally_free(&read->tally, store->alloc);
@@ -143,6 +144,7 @@ void cake__read_at_finish(cake__read_at_t *read, int err)
     report(read, &result);
     if (is_known && !cake__store_is_stopping(store))
         cake__read_repair(read);
+    cake__read_at_release(read);
 }
 
 /* ---- who has answered ---------------------------------------------------------------------------------------------*/
@@ -434,6 +436,7 @@ static void on_posted(void *arg)
         cake__read_at_release(read);
         return;
     }
+    read->running++; /* The timers use the read until cake__read_at_finish. */
     cake__timer_arm_ms(store->env, &read->timer, store->options.timeout_ms);
     read_own_copy(read);
 }

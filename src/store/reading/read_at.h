@@ -103,7 +103,8 @@ void cake__read_at_watch_slow(cake__read_at_t *read);
 bool cake__read_at_takes_answer(const cake__read_at_t *read, uint32_t registry, bool is_outside);
 /* Returns whether the newest response is a document that another replica does not know. */
 bool cake__read_at_is_contested(const cake__read_at_t *read);
-/* Reports the newest response or the error to the caller, unless the read has already ended. */
+/* Reports the newest response or the error to the caller, unless the read has already ended. It may free the read,
+ * unless the caller holds a reference. */
 void cake__read_at_finish(cake__read_at_t *read, int err);
 
 #endif

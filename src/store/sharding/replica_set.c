@@ -92,9 +92,16 @@ static cake__members_t asked_members(const cake__read_at_t *read, bool has_answe
     return members;
 }
 
+/* Returns whether the members are still those from which the round has chosen. This node stops being one without a new
+ * epoch if its disk or its lineage changes. */
+static bool has_same_members(const cake__read_at_t *read)
+{
+    return read->epoch == read->shard->layout.epoch && read->shard->own != 0;
+}
+
 static bool do_members_agree(const cake__read_at_t *read)
 {
-    bool all = read->epoch == read->shard->layout.epoch;
+    bool all = has_same_members(read);
     for (size_t i = 1; i < read->asked_count; i++)
         all &= !read->asked[i].has_answered ||
                cake__shard_counts_peer(cake__peer_find(read->store, read->asked[i].node_id));
@@ -116,7 +123,7 @@ static void add_members(cake__read_at_t *read, cake__members_t members)
 static void ask_all_members(cake__read_at_t *read)
 {
     const cake__store_shard_t *shard = read->shard;
-    const bool is_current = read->epoch == shard->layout.epoch;
+    const bool is_current = has_same_members(read);
     const size_t first = read->asked_count;
     if (is_current)
         add_members(read, cake__layout_counted(&shard->layout) & cake__shard_live_members(shard));
@@ -149,23 +156,15 @@ static int choose_members(cake__read_at_t *read, cake_result_t *result)
     return 0;
 }
 
-/* After a change of the layout, the responses do not agree, and the read starts again. */
+/* After a change of the members, the responses do not agree, and the read starts again. */
 static bool read_has_enough(const cake__read_at_t *read)
 {
-    return read->epoch != read->shard->layout.epoch ||
-           cake__shard_suffices(read->shard, read->level, asked_members(read, true));
+    return !has_same_members(read) || cake__shard_suffices(read->shard, read->level, asked_members(read, true));
 }
 
 static void read_replace(cake__read_at_t *read, size_t index)
 {
     ask_all_members(read);
-}
-
-static void read_widen(cake__read_at_t *read)
-{
-    read->running++;
-    ask_all_members(read);
-    cake__read_at_release(read);
 }
 
 static void read_explain(const cake__read_at_t *read, cake_result_t *result, char text[CAKE__SHARD_TEXT_MAX])
@@ -179,7 +178,7 @@ static const cake__read_quorum_t read_quorum = {
     .has_enough = read_has_enough,
     .is_valid = do_members_agree,
     .replace = read_replace,
-    .widen = read_widen,
+    .widen = ask_all_members,
     .explain = read_explain,
 };
 
