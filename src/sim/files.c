@@ -214,8 +214,12 @@ static int file_read(sqlite3_file *file, void *to, int len, sqlite3_int64 at)
     handle_t *handle = handle_of(file);
     cake__files_t *files = handle->files;
     double rate = files->disk->trial->plan.read_error_rate;
-    if (files->is_off || (handle->watched != NULL && fails(files, rate, "a read of", handle->watched->path)))
+    if (files->is_off)
         return SQLITE_IOERR_READ;
+    if (handle->watched != NULL && fails(files, rate, "a read of", handle->watched->path)) {
+        files->disk->read_error_end_ns = cake__world_now_ns(files->disk->trial->world) + 1;
+        return SQLITE_IOERR_READ;
+    }
     return handle->machine->pMethods->xRead(handle->machine, to, len, at);
 }
 
