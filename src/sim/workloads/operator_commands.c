@@ -1,6 +1,7 @@
 /* operator_commands.c runs the commands of the simulated operator (operator.h), and implements the checker "progress".
  * No thread waits for a command, so its node can crash at any step. */
 #include "sim/workloads/operator.h"
+#include "sim/signals.h"
 
 #include <stdio.h>
 
@@ -56,6 +57,13 @@ static void on_line(const char *line, void *arg)
     (void)snprintf(command->lines + len, sizeof command->lines - len, "%s ", line + strspn(line, " "));
 }
 
+/* A lone survivor may have crashed before its slow disk had stored the voters. Its recovery then chooses a new set. */
+static void accept_new_voters(const cake__trial_node_t *node)
+{
+    if (node->registers != NULL && cake__member_count(node->trial) == 1 && cake__register_voters(node) == 0)
+        cake__acceptors_forget(node->trial);
+}
+
 /* `forget` succeeds even if the votes of a stopped node cannot move yet. A second line then says what to do.
  * Such a line remains after --confirm if a sharded keyspace has more replicas than there are nodes. */
 static void on_outcome(int err, const cake_cluster_outcome_t *outcome, void *arg)
@@ -67,6 +75,8 @@ static void on_outcome(int err, const cake_cluster_outcome_t *outcome, void *arg
     command->outcome = *outcome;
     end_attempt(command, has_advice ? CAKE_ECONFLICT : err, outcome->message);
     command->operation.confirm |= (outcome->needs_confirm || has_advice) && command->may_confirm;
+    if (outcome->needs_confirm && command->operation.action == CAKE_CLUSTER_RECOVER)
+        accept_new_voters(command->node);
     if (err == 0 && command->operation.action == CAKE_CLUSTER_WAIT && command->operation.signal == CAKE_SIGNAL_READY)
         cake__check_ready(command->node);
 }
