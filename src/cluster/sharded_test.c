@@ -625,6 +625,21 @@ static void a_dead_replica_is_replaced_in_its_data_center(void **state)
     voting_close(&voting);
 }
 
+/* The origin shares no shard with the voter of its data center, so it learns late that the voter has space again. */
+static void a_local_quorum_write_tries_its_own_data_center_first(void **state)
+{
+    static const char *const data_centers[] = {"a", "a", "b", "c"};
+    voting_t voting = {0};
+    sharded_open(&voting, 4, 1, 3, data_centers);
+    const int origin = find_node(&voting, "key", false);
+    assert_in_range(origin, 1, 2);
+    crash(&voting, 4);
+    pass_ms(&voting, 20000);
+    cake__peer_find(store_at(&voting, origin), (uint16_t)(3 - origin))->refuses = true;
+    assert_int_equal(put_text(&voting.cluster, origin, "key", "v", CAKE_LOCAL_QUORUM), 0);
+    voting_close(&voting);
+}
+
 static bool is_copying_to_node_4(void *voting)
 {
     return sharded_at(voting, 4) != NULL && shards_on(voting, 4) > 0;
@@ -717,6 +732,7 @@ int main(void)
         cmocka_unit_test(purges_wait_for_new_and_former_replicas_of_the_newest_epoch),
         cmocka_unit_test(malformed_messages_do_no_harm),
         cmocka_unit_test(a_dead_replica_is_replaced_in_its_data_center),
+        cmocka_unit_test(a_local_quorum_write_tries_its_own_data_center_first),
         cmocka_unit_test(a_move_ends_when_one_of_its_replicas_dies),
         cmocka_unit_test(a_split_write_keeps_its_order_and_reports_a_partial_result),
         cmocka_unit_test(replies_to_forwarded_reads_have_a_memory_limit),

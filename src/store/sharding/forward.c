@@ -236,11 +236,18 @@ static bool is_unwell(const cake__peer_t *peer)
     return peer->sharding.failed_ns > peer->heard_ns || peer->status == CAKE_SUSPECT || !peer->has_store;
 }
 
-/* All nodes of a data center choose the same voter, so that a read follows the writes of its client. */
+static bool is_local_quorum(const request_t *request)
+{
+    return request->spec.is_local_quorum || request->spec.read_level == CAKE_LOCAL_QUORUM;
+}
+
+/* All nodes of a data center choose the same voter, so that a read follows the writes of its client. A remote voter
+ * needs every data center for local_quorum, so such a request first tries even the local voters that may fail. */
 static unsigned choose_voter(const request_t *request, cake__members_t voters)
 {
     const cake__store_shard_t *shard = request->shard;
     CAKE_ASSERT(voters != 0 && (voters & ~cake__layout_voters(&shard->layout)) == 0);
+    const uint64_t remote_cost = UINT64_C(1) << (is_local_quorum(request) ? 36 : 33);
     unsigned best = 0;
     uint64_t least = UINT64_MAX;
     for (unsigned i = 0; i < shard->layout.count; i++) {
@@ -250,7 +257,7 @@ static unsigned choose_voter(const request_t *request, cake__members_t voters)
         if (peer != NULL) {
             const bool may_fail = is_unwell(peer) || (peer->refuses && !request->spec.is_repeatable);
             const uint64_t rank = cake__mix64((uint64_t)shard->index << 16 | member->node_id) >> 32;
-            cost *= 2 + rank + ((uint64_t)(member->zone != shard->store->sharding->zone) << 33);
+            cost *= 2 + rank + (member->zone != shard->store->sharding->zone ? remote_cost : 0);
             cost += may_fail ? UINT64_C(1) << 35 : (uint64_t)peer->refuses << 34;
         }
         if (cake__members_have(voters, i) && cost < least) {
@@ -284,8 +291,7 @@ static cake__members_t find_substitutes(const request_t *request, cake__members_
         if (peer == NULL || is_unwell(peer) || peer->refuses)
             continue;
         const bool leaves_zone = shard->layout.members[usual].zone == zone && shard->layout.members[i].zone != zone;
-        const bool is_local = request->spec.is_local_quorum || request->spec.read_level == CAKE_LOCAL_QUORUM;
-        const bool may_leave = !is_local && now_ns - peer->heard_ns < SILENCE_MS * CAKE_NS_PER_MS;
+        const bool may_leave = !is_local_quorum(request) && now_ns - peer->heard_ns < SILENCE_MS * CAKE_NS_PER_MS;
         substitutes |= !leaves_zone || may_leave ? 1u << i : 0;
     }
     return substitutes;
