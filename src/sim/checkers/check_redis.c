@@ -103,8 +103,10 @@ static bool is_explained(const cake__act_t *act, const cake__answer_t *error)
         return cake__excuse_error(trial, CAKE__BY_ALLOC, sent_ns) ||
                ((plan->pending_bytes != 0 || cake__may_lose_writes(trial) || trial->result->joins > 0) &&
                 cake__excuse_store_unavailable(trial, sent_ns));
-    if (is_error(error, "MISCONF")) /* A voter that starts opens its store before its Redis port. */
+    /* A voter that starts opens its store before its Redis port, and a simulated duplicate never opens that port. */
+    if (is_error(error, "MISCONF"))
         return cake__excuse_error(trial, CAKE__BY_CLOCK | CAKE__BY_DISK, sent_ns) ||
+               (act->span->is_forwarded && cake__excuse_error(trial, CAKE__BY_DUPLICATE, sent_ns)) ||
                (act->span->is_forwarded &&
                 trial->result->crashes + trial->result->stops + trial->result->disk_losses > 0 &&
                 cake__excuse_error(trial, CAKE__BY_HOST, sent_ns));
