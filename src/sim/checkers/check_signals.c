@@ -290,15 +290,20 @@ static void check_dispensable(const cake__trial_node_t *node, uint64_t voters, c
                         unit);
 }
 
-/* The signal makes no promise for a data center with fewer than three replicas, where every stop ends the majority. */
+/* The signal makes no promise for a data center with fewer than three replicas, where every stop ends the majority.
+ * That lasts until all nodes know the end of the move that replaces the stopped replica. */
 static bool has_fragile_center(const cake__trial_node_t *writer, uint16_t key)
 {
+    const cake__layout_t *layout =
+        writer->trial->shards == NULL ? NULL : &cake__shard_of_key(writer->trial, 0, key)->layout;
     unsigned replicas = 0, stopped = 0;
     CAKE__MEMBERS_FOR_EACH(node, writer->trial)
     {
-        const bool is_local_replica = node->center == writer->center && cake__is_replica_of_key(node, 0, key);
-        replicas += is_local_replica;
-        stopped += is_local_replica && node->state != CAKE__IS_UP;
+        const cake__members_t member = layout == NULL ? 1 : cake__layout_find(layout, node->id);
+        if (member == 0 || node->center != writer->center)
+            continue;
+        replicas += layout == NULL || (member & cake__layout_with(layout, CAKE__MEMBER_CURRENT)) != 0;
+        stopped += node->state != CAKE__IS_UP;
     }
     return replicas < 3 && stopped > 0;
 }
