@@ -229,8 +229,8 @@ static int move_votes(cake__operation_t *operation)
         return say_removed(operation);
     if (!cake__has_majority(registers) && (removal->intent.err != 0 || cake__registers_refusal(registers) != 0))
         return cake__operation_say(operation, say_removed(operation),
-                                   "the voters have no majority, so only the store has changed: start the other nodes, "
-                                   "or run datacake recover");
+                                   "the voters have no majority, so only the store has changed: start the other nodes "
+                                   "and repeat this command, or run datacake recover");
     if (cake__record_needs_upgrade(registers, why))
         return cake__operation_say(operation, say_removed(operation), "its votes may move only later, because %s", why);
     if (!cake__intent_read(&removal->intent, operation))

@@ -69,9 +69,10 @@ static void accept_new_voters(const cake__trial_node_t *node)
 static void on_outcome(int err, const cake_cluster_outcome_t *outcome, void *arg)
 {
     cake__instruction_t *command = arg;
+    const bool may_remain = command->operation.confirm && command->node->trial->shards != NULL &&
+                            strstr(outcome->message, "repeat this command") == NULL;
     const bool has_advice = err == 0 && command->operation.action == CAKE_CLUSTER_FORGET && !command->operation.drain &&
-                            strchr(outcome->message, '\n') != NULL &&
-                            !(command->operation.confirm && command->node->trial->shards != NULL);
+                            strchr(outcome->message, '\n') != NULL && !may_remain;
     command->outcome = *outcome;
     end_attempt(command, has_advice ? CAKE_ECONFLICT : err, outcome->message);
     command->operation.confirm |= (outcome->needs_confirm || has_advice) && command->may_confirm;
