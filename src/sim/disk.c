@@ -563,7 +563,7 @@ static void note_turned_up(cake__disk_t *disk, uint32_t place, const cake__stamp
     cake__stamp_t *seen = &disk->seen[place];
     if (found->hlc == 0 && row->hlc != 0 && !row->is_tombstone)
         seen->was_killed = true;
-    if (found->op != CAKE__OP_NONE && found->op < disk->trial->op_count)
+    if (found->hlc != 0 && found->op != CAKE__OP_NONE && found->op < disk->trial->op_count)
         disk->trial->ops[found->op]->was_seen = true;
     if (cake__stamp_is_above(found, seen))
         *seen = *found;
