@@ -72,11 +72,35 @@ static void who_wants_no_more_for_now_keeps_no_documents_at_hand(void **state)
     keeps_little(1);
 }
 
+static void a_lagging_watch_has_room_only_for_the_records_that_exist(void **state)
+{
+    cluster_t cluster = {0};
+    reader_t readers[READERS] = {0};
+    cake_watch_options_t options = CAKE_WATCH_OPTIONS_INIT;
+    options.keyspace = "ks";
+    options.credit = 1;
+    cluster_open(&cluster, 1, 661, NULL);
+    cake_store_t *store = cluster.members[1].store;
+    for (uint64_t key = 0; key < DOCUMENTS; key++)
+        assert_int_equal(cake_store_put(store, "ks", cake_key_u64(key), "v", 1, CAKE_NONE), 0);
+    const size_t before = live_bytes(&cluster);
+    for (int i = 0; i < READERS; i++)
+        assert_int_equal(cake_store_watch_from(store, &options, on_change, &readers[i], &readers[i].watch), 0);
+    cake__world_run_for(cluster.world, SECOND_NS / 10);
+    assert_in_range(live_bytes(&cluster), 0, before + READERS * (100u << 10));
+    for (int i = 0; i < READERS; i++) {
+        assert_int_equal(readers[i].told, 1);
+        cake_watch_stop(readers[i].watch);
+    }
+    cluster_close(&cluster);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(who_has_heard_all_keeps_no_documents_at_hand),
         cmocka_unit_test(who_wants_no_more_for_now_keeps_no_documents_at_hand),
+        cmocka_unit_test(a_lagging_watch_has_room_only_for_the_records_that_exist),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -41,6 +41,7 @@ void cake__round_rest(cake__round_t *round, const cake_alloc_t *alloc)
     CAKE_ASSERT(round->count == 0);
     cake__free(alloc, round->records);
     round->records = NULL;
+    round->capacity = 0;
 }
 
 bool cake__round_knows_nothing(const cake__round_t *round)
@@ -94,45 +95,64 @@ static uint64_t first_untold(const cake_orswot_t *set, const cake__round_t *roun
     return low;
 }
 
-/* Adds what the round needs of one actor, from that seq on. */
-static void gather_actor(const cake_orswot_t *set, cake__round_t *round, uint64_t index, uint64_t actor, uint64_t seq)
+/* Makes room for GATHER_RECORDS more records. A node may have a lagging watch for each shard and follower, so the array
+ * grows only with its records. */
+static int make_room(cake__round_t *round, const cake_alloc_t *alloc)
+{
+    if (round->count > 2 * CAKE__ROUND_RECORDS - GATHER_RECORDS)
+        cut_round(round);
+    if (round->count + GATHER_RECORDS <= round->capacity)
+        return 0;
+    const size_t capacity = cake__max_u64(2 * round->capacity, GATHER_RECORDS);
+    CAKE_ASSERT(capacity <= 2 * CAKE__ROUND_RECORDS);
+    cake_record_t *records = cake__realloc(alloc, round->records, capacity * sizeof *records);
+    if (records == NULL)
+        return CAKE_ENOMEM;
+    round->records = records;
+    round->capacity = capacity;
+    return 0;
+}
+
+/* Adds what the round needs of one actor, from that seq on. Returns 0 or CAKE_ENOMEM. */
+static int gather_actor(const cake_orswot_t *set, cake__round_t *round, const cake_alloc_t *alloc, uint64_t index,
+                        uint64_t actor, uint64_t seq)
 {
     cake_orswot_cursor_t cursor = {{index, seq}};
     uint64_t last = cake__context_highest(&round->target.context, actor);
     for (;;) {
-        if (round->count > 2 * CAKE__ROUND_RECORDS - GATHER_RECORDS)
-            cut_round(round);
+        if (make_room(round, alloc) != 0)
+            return CAKE_ENOMEM;
         cake_record_t *records = round->records + round->count;
         size_t count = cake__orswot_unseen(set, &round->seen, &cursor, records, GATHER_RECORDS);
         for (size_t i = 0; i < count; i++) {
             const cake_record_t record = records[i];
             bool is_late = round->is_cut && cake__by_stamp(&record, &round->records[CAKE__ROUND_RECORDS - 1]) > 0;
             if (record.dot.actor != actor || record.dot.seq > last || is_late)
-                return;
+                return 0;
             if (cake__context_contains(&round->target.context, record.dot) && cake__by_stamp(&record, &round->told) > 0)
                 round->records[round->count++] = record;
         }
         if (count < GATHER_RECORDS)
-            return;
+            return 0;
     }
 }
 
 int cake__round_gather(cake__round_t *round, cake_orswot_t *set, const cake_alloc_t *alloc)
 {
     cake_record_t first;
-    int err = round->has_target ? 0 : cake__summary_copy(&round->target, cake__orswot_summary(set));
-    if (err == 0 && round->records == NULL)
-        round->records = cake__malloc(alloc, 2 * CAKE__ROUND_RECORDS * sizeof *round->records);
-    if (err != 0 || round->records == NULL)
+    if (!round->has_target && cake__summary_copy(&round->target, cake__orswot_summary(set)) != 0)
         return CAKE_ENOMEM;
     if (!round->has_target)
         round->has_old_tombstones = cake__orswot_has_old_tombstones(set);
     round->has_target = true;
     round->count = round->at = 0;
-    round->is_cut = false;
+    round->is_gathered = round->is_cut = false;
     for (cake_orswot_cursor_t cursor = {{0}}; cake__orswot_unseen(set, &round->seen, &cursor, &first, 1) == 1;) {
         uint64_t index = cursor.place[0];
-        gather_actor(set, round, index, first.dot.actor, first_untold(set, round, index, &first));
+        if (gather_actor(set, round, alloc, index, first.dot.actor, first_untold(set, round, index, &first)) != 0) {
+            round->count = 0;
+            return CAKE_ENOMEM;
+        }
         cursor = (cake_orswot_cursor_t){{index + 1, 0}};
     }
     cut_round(round);

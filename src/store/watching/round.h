@@ -14,6 +14,7 @@ typedef struct cake__round {
     cake__summary_t target;
     cake_record_t told; /* the last one of the round; hlc 0: nothing */
     cake_record_t *records;
+    size_t capacity;
     size_t count, at;         /* records; how many of them are told */
     bool is_gathered, is_cut; /* the records are there; there were more than fit */
     bool has_old_tombstones;  /* it has some that G of the target counts as dropped already */
