@@ -397,6 +397,62 @@ static void a_quorum_read_survives_any_two_replicas_that_hang(void **state)
     voting_close(&voting);
 }
 
+typedef struct {
+    cake__store_shard_t *shard; /* This is the shard on the origin. */
+    cake__peer_t *voter;
+    cake__forwarded_t *waiting;
+    int arrivals;
+} attempts_t;
+
+/* Like the relay of a watch, this handler refuses a waiting request when the next one arrives. */
+static void replace_waiting(cake__forwarded_t *request, void *arg)
+{
+    attempts_t *attempts = arg;
+    if (attempts->waiting != NULL)
+        cake__forwarded_refuse(attempts->waiting, CAKE_EBUSY);
+    attempts->waiting = request;
+    attempts->arrivals++;
+}
+
+static void ignore_outcome(const cake__forward_outcome_t *outcome, void *arg)
+{
+}
+
+static int start_attempt(void *arg)
+{
+    attempts_t *attempts = arg;
+    const cake__forward_request_t request = {.kind = CAKE__FORWARD_WATCH, .is_repeatable = true};
+    if (attempts->arrivals == 0)
+        return cake__shard_forward(attempts->shard, &request, ignore_outcome, NULL);
+    cake__forwards_forget(attempts->voter);
+    return 0;
+}
+
+static int end_attempt(void *arg)
+{
+    const attempts_t *attempts = arg;
+    cake__forwarded_reply(attempts->waiting, &(cake__buf_t){.alloc = &cake__libc_alloc});
+    return 0;
+}
+
+static void the_refusal_of_an_earlier_attempt_causes_no_further_attempt(void **state)
+{
+    voting_t voting = {0};
+    sharded_open(&voting, 2, 1, 1, NULL);
+    const int voter = find_node(&voting, "key", true);
+    cake_store_t *origin = store_at(&voting, 3 - voter);
+    attempts_t attempts = {.shard = shard_at(&voting, 3 - voter, "key"),
+                           .voter = cake__peer_find(origin, (uint16_t)voter)};
+    cake__forward_handle(store_at(&voting, voter), CAKE__FORWARD_WATCH, replace_waiting, &attempts);
+    for (int count = 1; count <= 2; count++) {
+        assert_int_equal(cake__store_run(origin, start_attempt, &attempts), 0);
+        pass_ms(&voting, 200);
+        assert_int_equal(attempts.arrivals, count);
+    }
+    assert_int_equal(cake__store_run(store_at(&voting, voter), end_attempt, &attempts), 0);
+    voting_close(&voting);
+}
+
 /* ---- The rules of moves, with a test in place of the planner ---- */
 
 static void open_without_planner(voting_t *voting)
@@ -725,6 +781,7 @@ int main(void)
         cmocka_unit_test(a_new_replica_gives_up_a_source_that_has_erased_its_copy),
         cmocka_unit_test(a_quorum_read_survives_any_replica_that_hangs),
         cmocka_unit_test(a_quorum_read_survives_any_two_replicas_that_hang),
+        cmocka_unit_test(the_refusal_of_an_earlier_attempt_causes_no_further_attempt),
         cmocka_unit_test(the_joint_phase_requires_both_majorities),
         cmocka_unit_test(a_response_under_a_newer_plan_does_not_count),
         cmocka_unit_test(a_read_ends_when_its_node_stops_being_a_replica),

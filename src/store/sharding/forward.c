@@ -29,7 +29,8 @@
 #define BYTES_PER_MS  10000u /* A large request gets additional time for a network of this speed. */
 #define PAUSE_MAX_MS  32u
 #define PATIENCE_PART 4u
-#define AVOID_MS      250u /* After this time, a voter that was behind is asked again. */
+#define ID_STEP       (UINT8_MAX + 1) /* An ID is a multiple of this number, which leaves room for its attempts. */
+#define AVOID_MS      250u            /* After this time, a voter that was behind is asked again. */
 #define SILENCE_MS    (CAKE__BEHIND_MS / 2)
 
 #define NEEDS_CURRENT 0x80u /* This flag lets a voter that is behind refuse the request with IS_BEHIND. */
@@ -48,6 +49,7 @@ typedef struct {
     uint64_t deadline_ns;
     cake__peer_t *peer; /* This is the chosen voter, or NULL for this node. */
     uint64_t id;        /* The ID is 0 unless a reply may arrive. A repeatable request keeps it for all voters. */
+    uint8_t attempt;    /* A message has the sum of the ID and this number, which its reply repeats. */
     bool is_sent;       /* The request waits for the reply of the chosen voter. */
     uint64_t message;   /* The request has left in this message to the peer. */
     cake_hlc_t stamp_limit;
@@ -349,12 +351,14 @@ static uint64_t mark_as_sent(request_t *request)
     const uint64_t now_ns = cake__min_u64(cake__now_ns(store->env), request->deadline_ns);
     const uint64_t left_ms = (request->deadline_ns - now_ns) / CAKE_NS_PER_MS + 1;
     if (forwarding->next_id == 0)
-        forwarding->next_id = store->actor >> 1 | 1; /* A reply to an earlier process must not match. */
+        forwarding->next_id = ((store->actor >> 9) + 1) * ID_STEP; /* A reply to an earlier process must not match. */
     if (request->id == 0) {
         if (cake__map_put_u64(&forwarding->by_id, forwarding->next_id, request) != 0)
             return 0;
-        request->id = forwarding->next_id++;
+        request->id = forwarding->next_id;
+        forwarding->next_id += ID_STEP;
     }
+    request->attempt++;
     request->is_sent = true;
     request->stamp_limit =
         request->spec.is_repeatable ? UINT64_MAX : clock_now(store) + cake_hlc_from_parts(left_ms, 0);
@@ -419,7 +423,7 @@ static void route(request_t *request)
     }
     arm_timer(request, request->spec.patience_ms);
     cake__forward_serve(
-        shard->store, NULL, request->id, request->spec.kind, demand_of(request),
+        shard->store, NULL, request->id + request->attempt, request->spec.kind, demand_of(request),
         (cake__forwarded_t){shard, request->spec.body, shard->store->node->id, left_ms, request->stamp_limit});
 }
 
@@ -436,15 +440,15 @@ static void avoid_voter(request_t *request)
 
 void cake__forward_take_reply(cake_store_t *store, uint16_t voter, uint64_t id, int refusal, cake_slice_t body)
 {
-    request_t *request = cake__map_get_u64(&forwarding_of(store)->by_id, id);
+    request_t *request = cake__map_get_u64(&forwarding_of(store)->by_id, id - id % ID_STEP);
     if (request == NULL)
         return;
     if (refusal == 0) {
         finish(request, &(cake__forward_outcome_t){.message = "", .body = body, .node_id = voter});
         return;
     }
-    if (!request->is_sent || voter != voter_of(request))
-        return; /* The request has already left this voter. */
+    if (!request->is_sent || id % ID_STEP != request->attempt)
+        return; /* The refusal belongs to an earlier attempt. */
     if (refusal == IS_BEHIND) {
         avoid_voter(request);
         return;
@@ -609,7 +613,7 @@ static void put_requests(cake__peer_t *peer, cake__buf_t *out)
         const unsigned flags = (demand.needs_current ? NEEDS_CURRENT : 0) | (demand.age_ms != 0 ? HAS_AGE : 0) |
                                (demand.read_level != CAKE_NONE ? HAS_LEVEL : 0);
         cake__put_u8(out, (uint8_t)(request->spec.kind | flags));
-        cake__put_u64(out, request->id);
+        cake__put_u64(out, request->id + request->attempt);
         cake__put_string(out, cake__slice_str(request->shard->name));
         cake__put_varint(out, left_ms);
         cake__put_u64(out, request->stamp_limit);
