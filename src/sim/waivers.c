@@ -92,6 +92,13 @@ bool cake__excuse_store_unavailable(const cake__trial_t *trial, uint64_t sent_ns
            cake__waive(trial, "error-under-overload", cake__may_be_overloaded(trial));
 }
 
+bool cake__excuse_stale_connection(const cake__trial_t *trial, uint64_t sent_ns)
+{
+    const uint64_t since_ns = sent_ns - cake__min_u64(sent_ns, CAKE__STALE_NS);
+    return cake__waive(trial, "error-on-stale-connection", cake__world_has_had_silent_break(trial->world, since_ns)) ||
+           cake__excuse_error(trial, CAKE__BY_NETWORK, sent_ns);
+}
+
 /* The world records each start of a host as a fault, and the first nodes start at the time 0. */
 bool cake__has_had_any_fault(const cake__trial_t *trial)
 {

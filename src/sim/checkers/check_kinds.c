@@ -312,10 +312,7 @@ static int check_place_patiently(cake__trial_node_t *node, uint32_t place, cake_
     for (unsigned attempts = 1;; attempts++) {
         const uint64_t now_ns = cake__world_now_ns(trial->world);
         const int err = check_place(node, place, shown);
-        const bool may_be_stale =
-            cake__world_has_had_silent_break(trial->world, now_ns - cake__min_u64(now_ns, CAKE__STALE_NS));
-        if (err != CAKE_ECONSISTENCY || !(cake__waive(trial, "error-on-stale-connection", may_be_stale) ||
-                                          cake__excuse_error(trial, CAKE__BY_NETWORK, now_ns) ||
+        if (err != CAKE_ECONSISTENCY || !(cake__excuse_stale_connection(trial, now_ns) ||
                                           cake__waive(trial, "error-after-delay", is_timeout_short && attempts < 4)))
             return err;
     }

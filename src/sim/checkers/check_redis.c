@@ -88,8 +88,8 @@ static bool is_explained(const cake__act_t *act, const cake__answer_t *error)
     const cake__plan_t *plan = &trial->plan;
     const uint64_t sent_ns = act->span->asked_ns;
     bool has_level = trial->redis->level != CAKE_NONE;
-    if (act->span->is_final)
-        return false;
+    if (act->span->is_final) /* Such a read is repeated. */
+        return act->span->is_forwarded && is_error(error, "UNCERTAIN") && cake__excuse_stale_connection(trial, sent_ns);
     if (act->span->is_forwarded &&
         (is_error(error, "UNCERTAIN") || is_error(error, "NOREPLICAS") || is_error(error, "TRYAGAIN")))
         return cake__excuse_store_unavailable(trial, sent_ns);
@@ -137,6 +137,7 @@ static void fail(cake__act_t *act, const cake__answer_t *error)
                      cake__world_has_had_fault(node->trial->world, CAKE__FAULT_DISK, act->span->asked_ns);
     is_unsure |= act->span->is_forwarded && act->verb == CAKE__VERB_FLUSH; /* Other shards may have been flushed. */
     act->fate = is_unsure ? CAKE__MAY_BE : CAKE__IS_REFUSED;
+    node->trial->redis->failures++;
     cake__note_of(node, CAKE__MARK_NONE, "redis %u fails: %.*s", (unsigned)act->number, (int)error->text.len,
                   (const char *)error->text.data);
     if (!is_explained(act, error))

@@ -74,7 +74,8 @@ struct cake__redis {
     cake__list_t talks;
     uint32_t open; /* talks that have not ended */
     cake__act_t *acts[CAKE__ACTS_MAX];
-    uint32_t count; /* and one more: 0 is no act */
+    uint32_t failures; /* This many acts have received an error. */
+    uint32_t count;    /* and one more: 0 is no act */
     cake__history_t keys[CAKE__REDIS_KEYS];
     uint32_t busy; /* a key that many work on just now */
     uint8_t additions[CAKE__REDIS_KEYS][CAKE__MODEL_NONE][CAKE__MODEL_NAMES];
