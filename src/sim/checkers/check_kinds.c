@@ -304,7 +304,7 @@ static int check_place(cake__trial_node_t *node, uint32_t place, cake__shown_t *
 
 /* A forwarded read may use a connection that has stalled or broken silently during the faults. On slow links, it may
  * also exceed a timeout of only four round trips, because its request and its reply each wait for an earlier message.
- * A repetition must then succeed soon. */
+ * It may also wait for a connection attempt that the faults have lost. A repetition must then succeed soon. */
 static int check_place_patiently(cake__trial_node_t *node, uint32_t place, cake__shown_t *shown)
 {
     cake__trial_t *trial = node->trial;
@@ -312,6 +312,8 @@ static int check_place_patiently(cake__trial_node_t *node, uint32_t place, cake_
     for (unsigned attempts = 1;; attempts++) {
         const uint64_t now_ns = cake__world_now_ns(trial->world);
         const int err = check_place(node, place, shown);
+        if (err == CAKE_ENOTENOUGHNODES && attempts == 1 && cake__excuse_error(trial, CAKE__BY_NETWORK, now_ns))
+            continue;
         if (err != CAKE_ECONSISTENCY || !(cake__excuse_stale_connection(trial, now_ns) ||
                                           cake__waive(trial, "error-after-delay", is_timeout_short && attempts < 4)))
             return err;
