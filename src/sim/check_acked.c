@@ -144,8 +144,12 @@ static bool talks_to_duplicate(const cake__trial_t *trial, const cake__trial_nod
 void cake__check_acked(cake__trial_t *trial, const cake__op_t *op)
 {
     const cake__trial_node_t *node = cake__writer_of(op);
-    const bool is_on_writer = cake__disk_has(node, op) || (node != op->node && node->has_lost_disk);
-    trial->was_taken_over |= talks_to_duplicate(trial, node);
+    /* The simulator does not see the disk of a duplicate, which may have become a voter of the shard. */
+    const bool has_run_on_duplicate =
+        node != op->node && talks_to_duplicate(trial, op->node) && cake_node_id(trial->impostor_node) == node->id;
+    const bool is_on_writer =
+        cake__disk_has(node, op) || (node != op->node && node->has_lost_disk) || has_run_on_duplicate;
+    trial->was_taken_over |= has_run_on_duplicate || talks_to_duplicate(trial, node);
     if (op->state == CAKE__OP_UNKNOWN) {
         if (op->err == CAKE_ECONSISTENCY && !is_on_writer)
             cake__violation(
