@@ -66,7 +66,7 @@ bool cake__disk_has(const cake__trial_node_t *node, const cake__op_t *op)
     return true;
 }
 
-/* Returns the node's view of a peer, or NULL. A writer may be stopping when its reply arrives, and have freed its store. */
+/* Returns the node's view of a peer, or NULL. A stopping writer may have freed its store before its reply arrives. */
 static const cake__peer_t *find_peer(const cake__trial_node_t *node, uint16_t id)
 {
     return node->store != NULL && node->disk.is_open ? cake__peer_find(node->store, id) : NULL;
