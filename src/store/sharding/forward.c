@@ -351,12 +351,11 @@ static uint64_t mark_as_sent(request_t *request)
     const uint64_t now_ns = cake__min_u64(cake__now_ns(store->env), request->deadline_ns);
     const uint64_t left_ms = (request->deadline_ns - now_ns) / CAKE_NS_PER_MS + 1;
     if (forwarding->next_id == 0)
-        forwarding->next_id = ((store->actor >> 9) + 1) * ID_STEP; /* A reply to an earlier process must not match. */
+        forwarding->next_id = store->actor >> 9 | 1; /* A reply to an earlier process must not match. */
     if (request->id == 0) {
-        if (cake__map_put_u64(&forwarding->by_id, forwarding->next_id, request) != 0)
+        if (cake__map_put_u64(&forwarding->by_id, forwarding->next_id * ID_STEP, request) != 0)
             return 0;
-        request->id = forwarding->next_id;
-        forwarding->next_id += ID_STEP;
+        request->id = forwarding->next_id++ * ID_STEP;
     }
     request->attempt++;
     request->is_sent = true;
