@@ -9,6 +9,7 @@
 #include "group/replica.h"
 #include "group/log/wal.h"
 #include "node/identity.h"
+#include "register/registers.h"
 
 #include <stdio.h>
 
@@ -290,6 +291,19 @@ static void check_dispensable(const cake__trial_node_t *node, uint64_t voters, c
                         unit);
 }
 
+/* During a change of the voters, the old voters and the new voters each need their own majority. */
+static void check_dispensable_acceptor(const cake__trial_node_t *node)
+{
+    const cake__configuration_t *known = node->registers == NULL ? NULL : cake__configuration(node->registers);
+    uint64_t old_voters = 0, new_voters = 0;
+    for (unsigned i = 0; known != NULL && i < known->count; i++) {
+        old_voters |= (uint64_t)(known->old >> i & 1) << (known->voters[i].node_id - 1);
+        new_voters |= (uint64_t)(known->new >> i & 1) << (known->voters[i].node_id - 1);
+    }
+    check_dispensable(node, old_voters, "the registers");
+    check_dispensable(node, new_voters, "the registers");
+}
+
 /* The signal makes no promise for a data center with fewer than three replicas, where every stop ends the majority.
  * That lasts until all nodes know the end of the move that replaces the stopped replica. */
 static bool has_fragile_center(const cake__trial_node_t *writer, uint16_t key)
@@ -342,7 +356,7 @@ static bool check_stop(cake__trial_node_t *node)
     cake__trial_t *trial = node->trial;
     if (cake__has_failed(trial) || !gives_signal(node, CAKE_SIGNAL_SAFE_TO_STOP))
         return false;
-    check_dispensable(node, cake__register_voters(node), "the registers");
+    check_dispensable_acceptor(node);
     if (trial->groups != NULL) {
         CAKE_LIST_FOR_EACH(link, &trial->groups->observed)
         {
