@@ -13,5 +13,7 @@ void cake__check_signals(cake__trial_t *trial);
 
 /* acceptors.c. Returns the voters of the registers that the node knows. Bit i stands for the ID i + 1. */
 uint64_t cake__register_voters(const cake__trial_node_t *node);
+/* check_signals.c. Returns only the voters at these positions of the node's configuration. */
+uint64_t cake__some_register_voters(const cake__trial_node_t *node, uint32_t positions);
 
 #endif

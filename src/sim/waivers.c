@@ -77,13 +77,17 @@ static bool is_before_first_voters(const cake__trial_t *trial, uint64_t sent_ns)
            (trial->registers != NULL && sent_ns < trial->registers->acceptors.formed_ns + CAKE__RECOVERY_NS);
 }
 
+static bool waive_silent_break(const cake__trial_t *trial, uint64_t sent_ns)
+{
+    const uint64_t since_ns = sent_ns - cake__min_u64(sent_ns, CAKE__STALE_NS);
+    return cake__waive(trial, "error-on-stale-connection", cake__world_has_had_silent_break(trial->world, since_ns));
+}
+
 bool cake__excuse_unavailable(const cake__trial_t *trial, uint64_t sent_ns)
 {
-    const uint64_t stale_since_ns = sent_ns - cake__min_u64(sent_ns, CAKE__STALE_NS);
     return cake__excuse_error(trial, CAKE__BY_ANY_FAULT, sent_ns) ||
            cake__waive(trial, "error-at-first-start", is_before_first_voters(trial, sent_ns)) ||
-           cake__waive(trial, "error-on-stale-connection",
-                       cake__world_has_had_silent_break(trial->world, stale_since_ns));
+           waive_silent_break(trial, sent_ns);
 }
 
 bool cake__excuse_store_unavailable(const cake__trial_t *trial, uint64_t sent_ns)
@@ -94,9 +98,7 @@ bool cake__excuse_store_unavailable(const cake__trial_t *trial, uint64_t sent_ns
 
 bool cake__excuse_stale_connection(const cake__trial_t *trial, uint64_t sent_ns)
 {
-    const uint64_t since_ns = sent_ns - cake__min_u64(sent_ns, CAKE__STALE_NS);
-    return cake__waive(trial, "error-on-stale-connection", cake__world_has_had_silent_break(trial->world, since_ns)) ||
-           cake__excuse_error(trial, CAKE__BY_NETWORK, sent_ns);
+    return waive_silent_break(trial, sent_ns) || cake__excuse_error(trial, CAKE__BY_NETWORK, sent_ns);
 }
 
 /* The world records each start of a host as a fault, and the first nodes start at the time 0. */

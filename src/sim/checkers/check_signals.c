@@ -291,17 +291,23 @@ static void check_dispensable(const cake__trial_node_t *node, uint64_t voters, c
                         unit);
 }
 
+uint64_t cake__some_register_voters(const cake__trial_node_t *node, uint32_t positions)
+{
+    const cake__configuration_t *known = node->registers == NULL ? NULL : cake__configuration(node->registers);
+    uint64_t voters = 0;
+    for (unsigned i = 0; known != NULL && i < known->count; i++)
+        voters |= (uint64_t)(positions >> i & 1) << (known->voters[i].node_id - 1);
+    return voters;
+}
+
 /* During a change of the voters, the old voters and the new voters each need their own majority. */
 static void check_dispensable_acceptor(const cake__trial_node_t *node)
 {
-    const cake__configuration_t *known = node->registers == NULL ? NULL : cake__configuration(node->registers);
-    uint64_t old_voters = 0, new_voters = 0;
-    for (unsigned i = 0; known != NULL && i < known->count; i++) {
-        old_voters |= (uint64_t)(known->old >> i & 1) << (known->voters[i].node_id - 1);
-        new_voters |= (uint64_t)(known->new >> i & 1) << (known->voters[i].node_id - 1);
-    }
-    check_dispensable(node, old_voters, "the registers");
-    check_dispensable(node, new_voters, "the registers");
+    if (node->registers == NULL)
+        return;
+    const cake__configuration_t *known = cake__configuration(node->registers);
+    check_dispensable(node, cake__some_register_voters(node, known->old), "the registers");
+    check_dispensable(node, cake__some_register_voters(node, known->new), "the registers");
 }
 
 /* The signal makes no promise for a data center with fewer than three replicas, where every stop ends the majority.

@@ -89,11 +89,7 @@ void cake__acceptors_forget(cake__trial_t *trial)
 
 uint64_t cake__register_voters(const cake__trial_node_t *node)
 {
-    const cake__configuration_t *known = node->registers == NULL ? NULL : cake__configuration(node->registers);
-    uint64_t voters = 0;
-    for (unsigned i = 0; known != NULL && i < known->count; i++)
-        voters |= UINT64_C(1) << (known->voters[i].node_id - 1);
-    return voters;
+    return cake__some_register_voters(node, UINT32_MAX);
 }
 
 /* After a catastrophe, the checker may see the configurations of the restarted nodes in any order. */
