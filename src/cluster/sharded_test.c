@@ -553,7 +553,8 @@ static int change_disk(void *arg)
     return 0;
 }
 
-/* The epoch stays the same, but the plan no longer lists the disk of node 1. */
+/* Node 1 gets a new disk ID during the read. The shard's membership names the old ID, so the node stops being a replica
+ * although that membership has not changed. */
 static void a_read_ends_when_its_node_stops_being_a_replica(void **state)
 {
     voting_t voting = {0};
@@ -681,7 +682,7 @@ static void a_dead_replica_is_replaced_in_its_data_center(void **state)
     voting_close(&voting);
 }
 
-/* The origin shares no shard with the voter of its data center, so it learns late that the voter has space again. */
+/* The forwarding node has outdated information, which says that the replica in its data center has a full disk. */
 static void a_local_quorum_write_tries_its_own_data_center_first(void **state)
 {
     static const char *const data_centers[] = {"a", "a", "b", "c"};

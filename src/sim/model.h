@@ -79,7 +79,7 @@ typedef struct cake__shown {
     int64_t put;          /* This is the value of the put, CAKE__ANY_PUT, or 0 if no put is shown. */
     int64_t increments;   /* Each increment that is shown has set its bit. */
     cake_hlc_t hlc;       /* This is the timestamp of the put, or 0 if the interface does not report it. */
-    uint64_t ends_ms;     /* This is the put's own expiry time. */
+    uint64_t ends_ms;     /* The value expires at this time, apart from any TTL of the whole key. */
     uint64_t key_ends_ms; /* The final reads note the expiry time of the whole key here, or 0 if it has none. */
 } cake__shown_t;
 

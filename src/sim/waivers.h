@@ -39,7 +39,8 @@ bool cake__excuse_unavailable(const cake__trial_t *trial, uint64_t sent_ns);
 /* Works like cake__excuse_unavailable for a request to the store, and also accepts an overload as the cause. */
 bool cake__excuse_store_unavailable(const cake__trial_t *trial, uint64_t sent_ns);
 
-/* Excuses a request that may have used a connection that has stalled or broken silently during the faults. */
+/* Returns whether a recent network fault explains a failed request. Its connection may still be stalled, or may have
+ * broken without a reset. */
 bool cake__excuse_stale_connection(const cake__trial_t *trial, uint64_t sent_ns);
 
 /* Returns whether the limits of the store are so small that a request can be late or be rejected without a fault. */

@@ -58,7 +58,7 @@ static void start_change(void *arg)
     (void)cake_cluster_operate_async(node->node, &operation, on_outcome, node);
 }
 
-/* The change starts on the node's event loop. A call from here would block the run while that node is paused. */
+/* Posts the command to the node's event loop. A direct call would block the simulation while the node is paused. */
 static void on_change(void *arg)
 {
     cake__trial_t *trial = arg;

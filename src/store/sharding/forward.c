@@ -29,9 +29,13 @@
 #define BYTES_PER_MS  10000u /* A large request gets additional time for a network of this speed. */
 #define PAUSE_MAX_MS  32u
 #define PATIENCE_PART 4u
-#define ID_STEP       (UINT8_MAX + 1) /* An ID is a multiple of this number, which leaves room for its attempts. */
-#define AVOID_MS      250u            /* After this time, a voter that was behind is asked again. */
+#define AVOID_MS      250u /* After this time, a voter that was behind is asked again. */
 #define SILENCE_MS    (CAKE__BEHIND_MS / 2)
+
+/* A request is sent with a 64-bit tag, which its reply repeats. The low byte of the tag counts the attempts to send the
+ * request, and the rest is the request's ID. A result of any attempt completes a read, but a refusal counts only if it
+ * belongs to the latest attempt. */
+#define ID_STEP (UINT8_MAX + 1)
 
 #define NEEDS_CURRENT 0x80u /* This flag lets a voter that is behind refuse the request with IS_BEHIND. */
 #define HAS_AGE       0x40u /* The request has this flag if it ends with the age of a demand_t. */
@@ -48,8 +52,8 @@ typedef struct {
     cake_timer_t timer;
     uint64_t deadline_ns;
     cake__peer_t *peer; /* This is the chosen voter, or NULL for this node. */
-    uint64_t id;        /* The ID is 0 unless a reply may arrive. A repeatable request keeps it for all voters. */
-    uint8_t attempt;    /* A message has the sum of the ID and this number, which its reply repeats. */
+    uint64_t id;        /* This is the key in by_id, or 0. A read keeps its ID when it is sent again. */
+    uint8_t attempt;    /* This counter is the low byte of the tag, and wraps around. */
     bool is_sent;       /* The request waits for the reply of the chosen voter. */
     uint64_t message;   /* The request has left in this message to the peer. */
     cake_hlc_t stamp_limit;
@@ -350,8 +354,10 @@ static uint64_t mark_as_sent(request_t *request)
     cake__forwarding_t *forwarding = forwarding_of(store);
     const uint64_t now_ns = cake__min_u64(cake__now_ns(store->env), request->deadline_ns);
     const uint64_t left_ms = (request->deadline_ns - now_ns) / CAKE_NS_PER_MS + 1;
+    /* Each process starts at other IDs, so that it ignores late replies to the process before it. The shift leaves room
+     * for the attempt's byte and for counting up. */
     if (forwarding->next_id == 0)
-        forwarding->next_id = store->actor >> 9 | 1; /* A reply to an earlier process must not match. */
+        forwarding->next_id = store->actor >> 9 | 1;
     if (request->id == 0) {
         if (cake__map_put_u64(&forwarding->by_id, forwarding->next_id * ID_STEP, request) != 0)
             return 0;

@@ -37,7 +37,7 @@ static inline cake_hlc_t clock_now(const cake_store_t *store)
     return cake__max_u64(cake_hlc_from_parts(cake__wall_ms(store->env), 0), cake_clock_last(&store->node->clock));
 }
 
-/* Passes the reply or the refusal of a voter to the request with this ID, unless that request has ended. */
+/* Passes the reply or the refusal of a voter to the request that has sent this tag, unless that request has ended. */
 void cake__forward_take_reply(cake_store_t *store, uint16_t voter, uint64_t id, int refusal, cake_slice_t body);
 
 /* Runs or refuses a request. `origin` is NULL if the request comes from this node. */
