@@ -45,7 +45,7 @@ extern "C" {
 /* The version of these headers. Programs for 0.1.0 or later go on working with every later version, compiled again or
  * not (docs/reference/compatibility.md). */
 #define CAKE_VERSION_MAJOR 0
-#define CAKE_VERSION_MINOR 5
+#define CAKE_VERSION_MINOR 6
 #define CAKE_VERSION_PATCH 0
 
 /* Code, number, text. Nodes of different versions exchange the numbers, so a number is never used again. */
@@ -85,7 +85,7 @@ enum cake_err {
 
 CAKE_API const char *cake_strerror(int err); /* never NULL; static text */
 CAKE_API const char *cake_err_name(int err); /* "CAKE_EINVAL"; "CAKE_EUNKNOWN" if err is none of these */
-CAKE_API const char *cake_version(void);     /* the version of the library that runs, "0.5.0"; static text */
+CAKE_API const char *cake_version(void);     /* the version of the library that runs, "0.6.0"; static text */
 
 /* Borrowed bytes. The function that gives or takes a slice says how long they must live. data may be NULL if len is
  * 0. */
