@@ -15,6 +15,7 @@ add_custom_command(OUTPUT ${embedded}
 
 add_library(datacake_app STATIC ${sources} ${embedded})
 target_include_directories(datacake_app PUBLIC ${CMAKE_CURRENT_SOURCE_DIR}) # for the folders in it
+target_compile_options(datacake_app PUBLIC -UNDEBUG) # Assertions stay on in release builds.
 target_link_libraries(datacake_app PUBLIC cake_datadir cake_resp cake_group cake_register cake_users cake_types cake_uv cake_sqlite cake_lmdb cake_segments cake_sim
   cake::HTTP_PARSER cake::UV cake::OPENSSL cake::HIREDIS cake::JANSSON cake::XXHASH cake::ZLIB cake::ZSTD
   cake::CURL cake::EXPAT)
