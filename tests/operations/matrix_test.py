@@ -2,7 +2,7 @@
 
 Each row has a function, which returns whether the operation covers a kind of data. The tests of the Python package
 cover the row Python."""
-# ctest: no-tsan: other tests run the threads of each operation
+# ctest: no-tsan peer: other tests run the threads of each operation; Redis or Valkey is the source of a migration
 import binascii
 import contextlib
 import functools
@@ -384,7 +384,7 @@ OPERATIONS = {"Convert": can_convert,
               "Resize": can_resize,
               "Delete as a whole": can_drop}
 SKIPPED = {operation: name for operation, name, path in (("Migrate", "redis-server", SERVER),
-                                                         ("Web UI", "Chromium", CHROMIUM)) if path is None}
+                                                         ("Web UI", "Chromium", CHROMIUM)) if not path}
 
 
 def read_table():

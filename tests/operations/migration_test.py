@@ -1,11 +1,11 @@
-"""Tests `datacake import`, `export --format rdb` and `migrate` against a real redis-server, if one is installed."""
+"""Tests `datacake import`, `export --format rdb` and `migrate` against a real server, if one is installed."""
+# ctest: peer: Redis or Valkey is the source
 import contextlib
 import gzip
 import http.server
 import os
 import pathlib
 import select
-import shutil
 import signal
 import socket
 import subprocess
@@ -18,10 +18,9 @@ from typing import Any
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
 from processes import DATACAKE, ENVIRONMENT, PATIENCE_S, Cluster, Node, Tls, free_port, main, refused, run, wait_for
 from support.redis_client import Client
-from support.redis_server import RedisServer
+from support.redis_server import NO_PEER, RedisServer, find_peer
 
-# Debian's redis-check-rdb is the server if it is started under the name redis-server.
-SERVER = shutil.which("redis-server") or shutil.which("redis-check-rdb")
+SERVER = find_peer()
 LATER_MS = 4_000_000_000_000
 LIBRARY = "#!lua name=greetings\nredis.register_function('hello', function() return 'hi' end)"
 READS = {b"string": ["GET"], b"list": ["LRANGE", 0, -1], b"set": ["SMEMBERS"], b"zset": ["ZRANGE", 0, -1, "WITHSCORES"],
@@ -721,7 +720,7 @@ def test_a_migration_logs_in_over_tls(cluster: Cluster) -> None:
 
 
 if __name__ == "__main__":
-    if SERVER is None:
-        print("skipped: redis-server is not installed")
+    if not SERVER:
+        print(f"skipped: {NO_PEER}")
         sys.exit(0)
     sys.exit(main(globals()))

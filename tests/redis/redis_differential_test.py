@@ -2,12 +2,12 @@
 
 DATACAKE_SEED selects the seed of the first round, and DATACAKE_ROUNDS the number of rounds. Rounds are independent,
 so a failed round can be repeated with its own seed and DATACAKE_ROUNDS=1."""
+# ctest: peer: Redis or Valkey is the reference
 import contextlib
 import os
 import pathlib
 import random
 import re
-import shutil
 import socket
 import subprocess
 import sys
@@ -18,9 +18,9 @@ sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
 from processes import PATIENCE_S, Cluster, main, wait_for
 from support.redis_client import Client
 from support.redis_grammar import COMMANDS, KEYS, STREAM_COMMANDS, STREAM_KEYS, documented_commands, generate
+from support.redis_server import NO_PEER, find_peer, is_valkey
 
-# Debian's redis-server is a link to redis-check-rdb, which redis-tools installs without starting a service.
-SERVER = shutil.which("valkey-server") or shutil.which("redis-server") or shutil.which("redis-check-rdb") or ""
+SERVER = find_peer()
 SEED = int(os.environ.get("DATACAKE_SEED", "1"))
 ROUNDS = int(os.environ.get("DATACAKE_ROUNDS", "150"))
 
@@ -54,6 +54,9 @@ INITIAL_STREAMS = ["FLUSHDB", "SET s1 10", *(f"XADD x1 {entry_id} a b" for entry
 # These fields of XINFO depend on the clock or on the implementation. Patch releases of Redis have corrected the lag.
 VARIABLE_FIELDS = {"$idle", "$inactive", "$seen-time", "$active-time", "$radix-tree-keys", "$radix-tree-nodes",
                    "$entries-read", "$lag"}
+# Redis 8 has added these fields for idempotent producers and for XNACK, which Datacake and Valkey lack.
+VARIABLE_FIELDS |= {"$idmp-duration", "$idmp-maxsize", "$pids-tracked", "$iids-tracked", "$iids-added",
+                    "$iids-duplicates", "$nacked-count"}
 
 Command = list[str]
 
@@ -179,7 +182,7 @@ def draw(rng: random.Random, count: int, in_transaction: bool = False) -> list[C
         command = generate(rng, name, 0.3)
         if rng.random() < 0.02 and name not in ("ZRANK", "ZREVRANK"):  # Their arity has changed since Redis 7.0.
             command = rng.choice([[name], [*command, "EXTRA"]])
-        is_known = SERVER.endswith("valkey-server") or ONLY_IN_VALKEY.isdisjoint(command)
+        is_known = ONLY_IN_VALKEY.isdisjoint(command) or is_valkey()
         if is_known and (in_transaction or "timeout" not in COMMANDS[name]):
             commands.append(command)
     return commands
@@ -260,6 +263,6 @@ def test_random_stream_commands_have_the_same_results(cluster: Cluster) -> None:
 
 
 if not SERVER:
-    print("skipped: neither valkey-server nor redis-server is installed")
+    print(f"skipped: {NO_PEER}")
     sys.exit(0)
 sys.exit(main(globals()))

@@ -1,9 +1,9 @@
-"""Exchanges the payloads of DUMP and RESTORE with a real server. DATACAKE_REDIS_SERVER selects the program."""
+"""Exchanges the payloads of DUMP and RESTORE with a real server."""
+# ctest: peer: Redis or Valkey writes and reads the payloads
 import contextlib
 import os
 import pathlib
 import random
-import shutil
 import socket
 import subprocess
 import sys
@@ -13,9 +13,9 @@ from typing import Any
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
 from processes import PATIENCE_S, Cluster, main, wait_for
 from support.redis_client import Client
+from support.redis_server import find_peer
 
-# Debian's redis-server is a link to redis-check-rdb, which redis-tools installs without starting a service.
-SERVER = os.environ.get("DATACAKE_REDIS_SERVER") or shutil.which("redis-server") or shutil.which("redis-check-rdb")
+SERVER = find_peer()
 LATER_MS = 4_000_000_000_000
 NUMBERS = [sign * 2**bits + step for bits in (0, 4, 7, 12, 15, 23, 31, 63) for sign in (1, -1) for step in (-1, 0)]
 TEXTS = ["", "007", "-0", b"\0\xff\r\n", "a" * 63, "b" * 64]
@@ -112,7 +112,7 @@ def assert_same(first: Client, second: Client, key: bytes) -> None:
 
 
 def test_every_encoding_goes_to_datacake_and_back(cluster: Cluster) -> None:
-    if SERVER is None:
+    if not SERVER:
         return
     ours = connect(cluster)
     with real_server(cluster) as real:
@@ -135,7 +135,7 @@ def test_every_encoding_goes_to_datacake_and_back(cluster: Cluster) -> None:
 
 
 def test_field_ttls_arrive_from_a_server_that_has_them(cluster: Cluster) -> None:
-    if SERVER is None:
+    if not SERVER:
         return
     ours = connect(cluster)
     with real_server(cluster) as real:

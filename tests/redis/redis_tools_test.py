@@ -1,8 +1,8 @@
 """Tests COMMAND, CLIENT, CONFIG, ACL and SYNC, with which libraries and tools inspect the Redis port."""
+# ctest: peer: the tools of Redis or Valkey download and check an RDB file
 import pathlib
 import random
 import re
-import shutil
 import subprocess
 import sys
 import tempfile
@@ -13,6 +13,7 @@ sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
 from processes import Cluster, main, wait_for
 from support.redis_client import Client
 from support.redis_grammar import COMMANDS, STREAM_COMMANDS, generate
+from support.redis_server import find_peer, peer_tool
 from support.sharded_database import start_sharded
 
 
@@ -129,8 +130,8 @@ def run_tool(*words: object) -> subprocess.CompletedProcess[str]:
 
 
 def check_rdb_download(client: Client) -> None:
-    if not shutil.which("redis-cli") or not shutil.which("redis-check-rdb"):
-        print("skipped: redis-tools is not installed")
+    if not find_peer() or not all(peer_tool(name).exists() for name in ("cli", "check-rdb")):
+        print("skipped: the tools of Redis or Valkey are not installed")
         return
     for line in ("SET text 1 EX 9999", "RPUSH list a b", "SADD set a", "ZADD zset 1.5 a", "SELECT 3", "HSET hash a 1",
                  "XADD stream 1-1 a 1", "XGROUP CREATE stream group 0", "XREADGROUP GROUP group me STREAMS stream >"):
@@ -140,9 +141,9 @@ def check_rdb_download(client: Client) -> None:
     assert client("FUNCTION", "LOAD", library) == b"mine"
     with tempfile.TemporaryDirectory() as directory:
         path = pathlib.Path(directory, "dump.rdb")
-        download = run_tool("redis-cli", "-p", client.port, "--rdb", path)
+        download = run_tool(peer_tool("cli"), "-p", client.port, "--rdb", path)
         assert download.returncode == 0, download.stderr
-        check = run_tool("redis-check-rdb", path)
+        check = run_tool(peer_tool("check-rdb"), path)
         assert check.returncode == 0, check.stdout
         assert all(text in check.stdout for text in ("Checksum OK", " 7 keys read", " 1 expires")), check.stdout
         contents = path.read_bytes()
@@ -152,7 +153,7 @@ def check_rdb_download(client: Client) -> None:
             for key in keys:
                 dump = client("DUMP", key)  # A payload has the type, the value, and ten bytes of version and checksum.
                 assert dump[:1] + bytes([len(key)]) + key.encode() + dump[1:-10] in contents, key
-        assert run_tool("redis-cli", "-p", client.port, "--functions-rdb", path).returncode != 0
+        assert run_tool(peer_tool("cli"), "-p", client.port, "--functions-rdb", path).returncode != 0
 
 
 def test_redis_cli_downloads_an_rdb_file(cluster: Cluster) -> None:
