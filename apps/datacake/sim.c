@@ -92,6 +92,7 @@ typedef struct campaign {
     uint64_t register_calls, acceptor_changes, rescues;
     waiver_count_t waivers[WAIVER_NAMES]; /* The array is sorted by name. */
     size_t waiver_count;
+    uint64_t requests_succeeded, requests_failed;
 } campaign_t;
 
 /* The seed of each thread, for the last words of a run that does not come to its end. */
@@ -159,8 +160,21 @@ static void count_waiver(void *arg, const char *name)
     pthread_mutex_unlock(&campaign->lock);
 }
 
+static void count_requests(void *arg, uint64_t succeeded, uint64_t failed)
+{
+    campaign_t *campaign = arg;
+    pthread_mutex_lock(&campaign->lock);
+    campaign->requests_succeeded += succeeded;
+    campaign->requests_failed += failed;
+    pthread_mutex_unlock(&campaign->lock);
+}
+
 static void print_waivers(const campaign_t *campaign)
 {
+    const uint64_t failed = campaign->requests_failed, requests = campaign->requests_succeeded + failed;
+    printf("requests: %llu succeeded, %llu failed with an excuse (%.1f%%)\n",
+           (unsigned long long)campaign->requests_succeeded, (unsigned long long)failed,
+           requests == 0 ? 0.0 : 100.0 * (double)failed / (double)requests);
     printf("waivers:%s", campaign->waiver_count == 0 ? " none" : "");
     for (size_t i = 0; i < campaign->waiver_count; i++)
         printf("%s %llu %s", i == 0 ? "" : ",", (unsigned long long)campaign->waivers[i].count,
@@ -378,6 +392,7 @@ static int run_one(campaign_t *campaign, uint64_t seed)
     int err = cake_sim_run(seed, &campaign->options, result);
     int status = err != 0 || !result->ok ? EXIT_OTHER : EXIT_DONE;
     campaign->options.waived = NULL;
+    campaign->options.counted = NULL;
     if (err != 0) {
         fail(campaign->args, EXIT_OTHER, "cannot run the simulation: %s", cake_strerror(err));
     } else {
@@ -572,6 +587,7 @@ static int run(const args_t *args)
         return run_members(args, args_has(args, "seed") ? seed : campaign.from,
                            args_has(args, "seeds") ? campaign.count : 1);
     campaign.options.waived = count_waiver;
+    campaign.options.counted = count_requests;
     campaign.options.waived_arg = &campaign;
     pthread_mutex_init(&campaign.lock, NULL);
     const int status = args_has(args, "seed") ? run_one(&campaign, seed) : run_campaign(&campaign);

@@ -103,6 +103,9 @@ typedef struct cake_sim_options {
      * gives the reason, and may change between versions. Default: no callback. */
     void (*waived)(void *arg, const char *name);
     void *waived_arg;
+    /* This callback runs at the end of a run, with waived_arg. It gets the numbers of the requests of the built-in
+     * clients. Every request without a result counts as failed. Default: no callback. */
+    void (*counted)(void *arg, uint64_t succeeded, uint64_t failed);
 } cake_sim_options_t;
 
 #define CAKE_SIM_OPTIONS_INIT CAKE_SIZED(cake_sim_options_t)

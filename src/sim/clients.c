@@ -220,6 +220,8 @@ static void on_done(const cake_result_t *result, void *arg)
         return;
     }
     op->err = result->err;
+    if (op->parts == 0)
+        cake__count_result(trial, op->err);
     op->timestamp = result->err == CAKE_ECONFLICT ? 0 : result->timestamp;
     trial->told = op->timestamp;
     op->done_ns = cake__world_now_ns(trial->world);
@@ -498,6 +500,7 @@ static void scan(cake__trial_t *trial, cake__trial_node_t *node, cake__op_t *op)
     for (uint32_t key = 0; may_be_hidden(op) && key < keys; key++)
         reads[key]->key_floor = 0;
     op->state = op->err == 0 ? CAKE__OP_ACKED : CAKE__OP_REFUSED;
+    cake__count_result(trial, op->err);
     cake__note_of(node, CAKE__MARK_NONE, "scan #%u completes: %s", op->number,
                   op->err == 0 ? "ok" : cake_err_name(op->err));
     if (op->err == 0)
@@ -554,6 +557,7 @@ void cake__op_ask(cake__op_t *op)
     note_state(op);
     trial->result->writes_asked += writes ? op->count : 0;
     trial->result->reads += !writes;
+    trial->requests++;
     char key[64];
     cake__key_text(op->trial, op->keys[0], key);
     cake__note_of(node, CAKE__MARK_NONE, "%s #%u %u/%s%s at %s%s", kind_names[op->kind], op->number,
@@ -638,6 +642,7 @@ static void on_split_done(const cake_result_t *result, void *arg)
     if (!is_expected(first, result->err))
         cake__violation(first->trial, "answers", "split write %u failed unexpectedly with %s", first->number,
                         cake_err_name(result->err));
+    cake__count_result(first->trial, result->err);
     for (uint32_t i = 0; i < first->parts; i++)
         end_part(first->trial->ops[first->number + i], result);
 }
@@ -685,6 +690,7 @@ static void ask_split(cake__trial_t *trial, cake__op_t *first)
     const cake_write_options_t options = {
         .size = sizeof options, .level = (cake_consistency_t)first->level, .may_split = true};
     trial->result->writes_asked += total;
+    trial->requests++;
     cake__keyspace_name(first->keyspace, keyspace);
     cake__note_of(first->node, CAKE__MARK_NONE, "split write #%u of %u parts in %s at %s", first->number, parts,
                   keyspace, cake_consistency_name(options.level));

@@ -23,6 +23,7 @@ static void run_twice(uint64_t seed, const cake_sim_options_t *options, cake_sim
     cake_sim_result_t *again = cake__sim_alloc(sizeof *again);
     silent.trace = NULL;
     silent.waived = NULL;
+    silent.counted = NULL;
     silent.has_log = false;
     (void)cake_sim_run(seed, &silent, again);
     if (again->trace_hash != result->trace_hash) {

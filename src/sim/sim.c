@@ -244,6 +244,9 @@ int cake__sim_run(uint64_t seed, const cake_sim_options_t *options, cake_sim_res
     cake__workload_gone_all(trial);
     result->ok = !cake__has_failed(trial);
     cake__store_shards_report(trial);
+    CAKE_ASSERT(trial->successes <= trial->requests);
+    if (trial->options.counted != NULL)
+        trial->options.counted(trial->options.waived_arg, trial->successes, trial->requests - trial->successes);
     cake__picture_end(trial);
     result->virtual_ms = cake__world_now_ns(trial->world) / CAKE_NS_PER_MS;
     result->events = cake__world_event_count(trial->world);

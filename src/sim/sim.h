@@ -638,6 +638,8 @@ struct cake_sim {
     cake_hlc_t *floors;  /* per majority (check_reads.c) and place: the greatest stamp that it has acknowledged */
     cake_hlc_t *deleted; /* per place: the greatest tombstone that ever was durable, on lost disks too */
 
+    uint64_t requests;  /* The built-in clients have sent this many requests for data. */
+    uint64_t successes; /* This many of those requests have a result. A failed condition is also a result. */
     uint64_t second, second_events; /* the virtual second under way, and the events before it */
     uint64_t hash;
     cake_sim_result_t *result;

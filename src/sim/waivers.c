@@ -11,6 +11,11 @@ bool cake__waive(const cake__trial_t *trial, const char *name, bool applies)
     return applies;
 }
 
+void cake__count_result(cake__trial_t *trial, int err)
+{
+    trial->successes += err == 0 || err == CAKE_ENOTFOUND || err == CAKE_ECONFLICT;
+}
+
 bool cake__waive_second_group(const cake__trial_t *trial)
 {
     return cake__waive(trial, "unchecked-second-group", cake__may_groups_form_twice(trial));

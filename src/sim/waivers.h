@@ -55,6 +55,9 @@ bool cake__lacks_first_voters(const cake__trial_t *trial);
 /* Returns whether an operator has removed a node, or whether the nodes may have removed a silent node. */
 bool cake__may_have_removed_node(const cake__trial_t *trial);
 
+/* Counts a request as successful if `err` is a result, such as a missing key or a failed condition. */
+void cake__count_result(cake__trial_t *trial, int err);
+
 /* Counts a waiver with this name if `applies` is true, and returns `applies`. The name must be a string literal. */
 bool cake__waive(const cake__trial_t *trial, const char *name, bool applies);
 

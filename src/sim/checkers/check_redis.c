@@ -414,6 +414,7 @@ void cake__check_answers(cake__talk_t *talk)
     cake__trial_t *trial = talk->node->trial;
     cake__act_t *const *acts = &trial->redis->acts[talk->first];
     cake_slice_t bytes = cake__buf_slice(&talk->in);
+    const uint64_t failures = trial->redis->failures;
     talk->hash = cake__hash_bytes(bytes.data, bytes.len);
     for (uint32_t i = 0; i < talk->count && !cake__has_failed(trial);) {
         if (acts[i]->together > 0 && !read_transaction(&acts[i], &bytes))
@@ -421,6 +422,7 @@ void cake__check_answers(cake__talk_t *talk)
         else
             read_act(acts[i++], &bytes);
     }
+    trial->successes += talk->count - (trial->redis->failures - failures);
     if (bytes.len > 0)
         object(acts[0], "sent more replies than there were commands", cake__slice(NULL, 0));
 }

@@ -361,8 +361,10 @@ static bool is_error_expected(const cake__consistent_run_t *run, const cake__dem
         return cake__excuse_outage(run, demand);
     if (demand->kind == CAKE__DEMAND_FAILING_SCRIPT ||
         (demand->kind == CAKE__DEMAND_SPREAD && demand->verb == CAKE__RENAME_TOKEN &&
-         has_prefix(error, "ERR no such key")))
+         has_prefix(error, "ERR no such key"))) {
+        run->trial->successes++;
         return true; /* The request has asked for this error. */
+    }
     if (contains(error, CAKE__OVER_MAXMEMORY))
         return cake__waive(run->trial, "error-over-maxmemory", run->policy != NULL);
     return reports_failed_allocation(demand, error) && cake__excuse_error(run->trial, CAKE__BY_ALLOC, demand->sent_ns);
@@ -405,7 +407,9 @@ static void check_reply(cake__pipeline_t *pipeline, cake__demand_t *demand, cake
             "has failed unexpectedly");
     } else if (demand->kind == CAKE__DEMAND_MULTI && is_null(answer)) {
         demand->outcome = CAKE__DEMAND_REJECTED;
+        run->trial->successes++;
     } else {
+        run->trial->successes++;
         demand->outcome = CAKE__DEMAND_SUCCEEDED;
         note_predecessors(pipeline, demand);
         check_success(run, demand, bytes);
@@ -581,6 +585,7 @@ cake__demand_t *cake__demand_new(cake__consistent_run_t *run, cake__trial_node_t
     if (demand.staleness_ms != 0)
         demand.sent_tick = find_old_tick(run, demand.staleness_ms);
     demand.number = run->demand_count++;
+    run->trial->requests++;
     demand.node = node;
     demand.starts = node->starts;
     return run->demands[demand.number] = memcpy(cake__sim_alloc(sizeof demand), &demand, sizeof demand);

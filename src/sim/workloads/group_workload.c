@@ -285,6 +285,7 @@ static void finish_request(chain_request_t *request, chain_outcome_t outcome)
     require_of(request, request->outcome == CHAIN_PENDING, "completed twice");
     require_of(request, outcome != CHAIN_REJECTED || request->position == 0, "was applied, but got a definite error");
     request->outcome = outcome;
+    request->node->trial->successes += outcome == CHAIN_SUCCEEDED;
     request->group->run->pending--;
     request->group->run->failures += outcome != CHAIN_SUCCEEDED;
     if (request->is_query) {
@@ -361,6 +362,7 @@ static void send_request(chain_group_t *group, cake__trial_node_t *node, bool is
     CAKE_ASSERT(run->requests != NULL);
     run->requests[run->request_count++] = request;
     run->pending++;
+    run->trial->requests++;
     cake__note_of(node, CAKE__MARK_NONE, "request %" PRIu64 " to group %s is a %s", number, group->name,
                   is_query ? "query" : "command");
     if (err == 0)

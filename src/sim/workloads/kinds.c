@@ -1,5 +1,6 @@
 /* The clients of the C API (kinds.h), and their writes. */
 #include "sim/workloads/kinds.h"
+#include "sim/waivers.h"
 #include "store/documents/clearing.h"
 #include "store/documents/expiry.h"
 #include "store/documents/keyspace.h"
@@ -65,6 +66,7 @@ static void end_act(cake__ask_t *ask, int err, cake_hlc_t timestamp)
     cake__act_t *act = &ask->act;
     cake__span_end(&ask->span, ask->node, ++kinds->events);
     act->fate = fate_after(err);
+    cake__count_result(ask->node->trial, err);
     act->has_quorum = act->has_quorum && err == 0;
     const bool has_parts = ask->span.is_forwarded && ask->kind == CAKE__ACT_DROP; /* Each shard gives a timestamp. */
     if (has_parts && err != 0)
@@ -259,6 +261,7 @@ static cake__ask_t *new_act(cake__trial_node_t *node, uint32_t place, cake__act_
     struct cake__kinds *kinds = node->trial->kinds;
     cake__ask_t *ask = cake__kinds_ask(node, place);
     ask->kind = kind;
+    node->trial->requests++;
     ask->span.dropped_below = cake__cleared_below(node->store, cake__slice_str(cake__kind_keyspace(place)));
     ask->act.verb = verbs[kind];
     ask->act.value = ask->act.number = ++kinds->count;

@@ -225,6 +225,7 @@ static void on_impatient(void *arg)
 
 void cake__talk_begin(cake__talk_t *talk)
 {
+    talk->node->trial->requests += talk->count;
     post(talk, dial);
     later(talk, PATIENCE_NS, on_impatient);
 }

@@ -119,6 +119,7 @@ static void on_result(const cake_register_result_t *result, void *arg)
     try->node = NULL;
     wish->under_way--;
     wish->may_happen |= result->err == CAKE_EUNCERTAIN;
+    node->trial->successes += is_answer(wish, result->err);
     if (is_answer(wish, result->err))
         take_answer(wish, result->err, shown);
     else if (!is_explained(wish, node, result->err))
@@ -144,6 +145,7 @@ void cake__wish_try(cake__wish_t *wish, cake__trial_node_t *node)
     wish->node_id = node->id;
     wish->under_way++;
     node->trial->result->register_calls++;
+    node->trial->requests++;
     cake__note_of(node, CAKE__MARK_NONE, "call %u of register %s: %s %s%s, expects %" PRId64 ", for %u ms%s%s",
                   (unsigned)wish->number, key, verbs[request.verb], value, conditions[request.condition],
                   wish->expected, (unsigned)request.ttl_ms, request.keeps_ttl ? " if new" : "",

@@ -23,6 +23,7 @@ static bool note_result(cake__demand_t *demand, int err)
     cake__note_of(demand->node, CAKE__MARK_NONE, "reply %u: %s", (unsigned)demand->number,
                   err == 0 ? "ok" : cake_err_name(err));
     demand->reply_tick = ++run->ticks;
+    cake__count_result(run->trial, err);
     demand->outcome = err == 0                 ? CAKE__DEMAND_SUCCEEDED
                       : err == CAKE_EUNCERTAIN ? CAKE__DEMAND_UNCERTAIN
                                                : CAKE__DEMAND_REJECTED;
