@@ -1,6 +1,7 @@
-/* hunt FROM COUNT: runs seeds until one fails, and prints how many it took and what failed. One seed in ten uses the
- * default options; the others use `shapes`, for cases that are rare otherwise. run.sh builds this program with a
- * mutant. A failed assertion counts as caught, too, and so does a seed that does not end.
+/* hunt FROM COUNT: runs seeds until one fails, and prints the number of seeds, their CPU time, and what failed. Most
+ * seeds use `shapes`, for cases that are rare with the default options. run.sh builds this program with a mutant. A
+ * crash counts as caught, too, and so does a seed that does not end. A soft limit of CPU time (ulimit -S -t) ends the
+ * search early.
  *
  * hunt explore STATES: explores every interleaving of a small case instead, and prints after how many states something
  * failed.
@@ -13,13 +14,14 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/time.h>
+#include <time.h>
 #include <unistd.h>
 
 #include <datacake/sim.h>
 
 #define SEED_SECONDS_MAX 120 /* of CPU time; most seeds take a tenth of a second */
 
-static uint64_t seeds;
+static uint64_t seeds, running_seed;
 
 /* The options of a seed, chosen by its number; a row of zeros has the defaults. */
 static const struct {
@@ -68,24 +70,25 @@ static const struct {
      .faults = CAKE_SIM_DELAY | CAKE_SIM_PARTITION | CAKE_SIM_CRASH | CAKE_SIM_SLOW | CAKE_SIM_JOIN},
 };
 
-static void on_end(int number, const char *how)
+/* Prints the line that run.sh reads, and exits. `violation` begins with the name of a checker; NULL means that no seed
+ * has failed. Signal handlers call this function, so it avoids the buffer of stdout. */
+static _Noreturn void report(const char *violation)
 {
-    char line[64];
-    int len = snprintf(line, sizeof line, "caught after %llu seeds: it %s\n", (unsigned long long)seeds, how);
-    (void)number;
+    char line[1024];
+    struct timespec cpu;
+    clock_gettime(CLOCK_PROCESS_CPUTIME_ID, &cpu);
+    int len = snprintf(line, sizeof line, "%s after %llu seeds and %ld.%03ld s: seed %llu, %.800s\n",
+                       violation != NULL ? "caught" : "NOT CAUGHT", (unsigned long long)seeds, (long)cpu.tv_sec,
+                       cpu.tv_nsec / 1000000, (unsigned long long)running_seed,
+                       violation != NULL ? violation : "the last one");
     if (write(STDOUT_FILENO, line, (size_t)len) < 0)
         _exit(2);
-    _exit(1);
+    _exit(violation != NULL ? 1 : 0);
 }
 
-static void on_assertion(int number)
+static void on_signal(int number)
 {
-    on_end(number, "stops");
-}
-
-static void on_too_long(int number)
-{
-    on_end(number, "does not end");
+    report(number == SIGXCPU ? NULL : number == SIGPROF ? "endless" : number == SIGABRT ? "assertion" : "crash");
 }
 
 static int explore(uint64_t states)
@@ -106,9 +109,9 @@ static int explore(uint64_t states)
 int main(int argc, char **argv)
 {
     uint64_t from = argc > 1 ? strtoull(argv[1], NULL, 10) : 1, count = argc > 2 ? strtoull(argv[2], NULL, 10) : 100;
-    signal(SIGABRT, on_assertion);
-    signal(SIGSEGV, on_assertion);
-    signal(SIGPROF, on_too_long);
+    static const int signals[] = {SIGABRT, SIGSEGV, SIGBUS, SIGFPE, SIGILL, SIGPROF, SIGXCPU};
+    for (size_t i = 0; i < sizeof signals / sizeof signals[0]; i++)
+        signal(signals[i], on_signal);
     if (argc > 2 && strcmp(argv[1], "explore") == 0)
         return explore(strtoull(argv[2], NULL, 10));
     const char *workload = argc > 3 ? argv[3] : "";
@@ -148,14 +151,11 @@ int main(int argc, char **argv)
         const struct itimerval limit = {.it_value.tv_sec = SEED_SECONDS_MAX};
         setitimer(ITIMER_PROF, &limit, NULL);
         seeds++;
+        running_seed = seed;
         if (cake_sim_run(seed, &options, &result) != 0)
             return 2;
-        if (!result.ok) {
-            printf("caught after %llu seeds: seed %llu, %s\n", (unsigned long long)seeds, (unsigned long long)seed,
-                   result.violation);
-            return 1;
-        }
+        if (!result.ok)
+            report(result.violation);
     }
-    printf("NOT CAUGHT in %llu seeds\n", (unsigned long long)seeds);
-    return 0;
+    report(NULL);
 }
