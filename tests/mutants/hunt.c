@@ -1,14 +1,14 @@
 /* hunt FROM COUNT: runs seeds until one fails, and prints the number of seeds, their CPU time, and what failed. Most
  * seeds use `shapes`, for cases that are rare with the default options. run.sh builds this program with a mutant. A
- * crash counts as caught, too, and so does a seed that does not end. A soft limit of CPU time (ulimit -S -t) ends the
- * search early.
+ * crash counts as caught, too, and so does a seed that does not end.
  *
  * hunt explore STATES: explores every interleaving of a small case instead, and prints after how many states something
  * failed.
  *
  * hunt FROM COUNT consistent: runs the seeds of `datacake sim --workload consistent --faults all,alloc` instead.
  * hunt FROM COUNT merging: runs the seeds of `datacake sim --workload merging` instead.
- * hunt FROM COUNT sharded-store: runs those of `datacake sim --workload sharded-store --faults all,alloc`. */
+ * hunt FROM COUNT sharded-store: runs those of `datacake sim --workload sharded-store --faults all,alloc`.
+ * hunt FROM COUNT WORKLOAD SECONDS: also gives up after that much CPU time. */
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -91,6 +91,16 @@ static void on_signal(int number)
     report(number == SIGXCPU ? NULL : number == SIGPROF ? "endless" : number == SIGABRT ? "assertion" : "crash");
 }
 
+/* RLIMIT_CPU counts clock ticks, which overstate the CPU time by a tenth on a busy machine. */
+static int limit_cpu_time(time_t seconds)
+{
+    struct sigevent event = {.sigev_notify = SIGEV_SIGNAL, .sigev_signo = SIGXCPU};
+    timer_t timer;
+    if (timer_create(CLOCK_PROCESS_CPUTIME_ID, &event, &timer) != 0)
+        return -1;
+    return timer_settime(timer, 0, &(struct itimerspec){.it_value.tv_sec = seconds}, NULL);
+}
+
 static int explore(uint64_t states)
 {
     cake_sim_explore_options_t options = CAKE_SIM_EXPLORE_OPTIONS_INIT;
@@ -114,6 +124,8 @@ int main(int argc, char **argv)
         signal(signals[i], on_signal);
     if (argc > 2 && strcmp(argv[1], "explore") == 0)
         return explore(strtoull(argv[2], NULL, 10));
+    if (argc > 4 && limit_cpu_time(strtol(argv[4], NULL, 10)) != 0)
+        return 2;
     const char *workload = argc > 3 ? argv[3] : "";
     for (uint64_t seed = from; seed < from + count; seed++) {
         cake_sim_options_t options = CAKE_SIM_OPTIONS_INIT;

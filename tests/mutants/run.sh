@@ -66,7 +66,7 @@ by_simulator() { # NAME SEEDS
     [[ $1 = keyspaces-* ]] && workload=sharded-store
     [[ $1 = catastrophe-* ]] && workload=catastrophe
     [[ $1 = catastrophe-store-* ]] && workload=catastrophe-store
-    said=$(ulimit -S -t "${cpu_seconds:-6000}" && "$1/mutants-hunt" "$from" "$2" "$workload" 2>/dev/null)
+    said=$("$1/mutants-hunt" "$from" "$2" "$workload" "${cpu_seconds:-6000}" 2>/dev/null)
     echo "$1: $said" >&2
     [[ $said =~ ^caught\ after\ ([0-9]+)\ seeds\ and\ ([0-9.]+)\ s:\ seed\ ([0-9]+),\ ([^,:]*) ]] || return
     count=${BASH_REMATCH[1]} cpu=${BASH_REMATCH[2]} seed=${BASH_REMATCH[3]} by=${BASH_REMATCH[4]}
