@@ -247,8 +247,10 @@ CHANGED_SINCE_0_4_0: list[Change] = [
            "__context__, asyncio.CancelledError", "asyncio.timeout sets no cause in the Python 3.11.2 of Debian 12"),
 ]
 
+CHANGED_SINCE_0_5_0: list[Change] = []
+
 CHANGES = {"0.1.0": CHANGED_SINCE_0_1_0, "0.2.0": CHANGED_SINCE_0_2_0, "0.3.0": CHANGED_SINCE_0_3_0,
-           "0.4.0": CHANGED_SINCE_0_4_0}
+           "0.4.0": CHANGED_SINCE_0_4_0, "0.5.0": CHANGED_SINCE_0_5_0}
 
 
 def apply_changes(tests: pathlib.Path, changes: list[Change]) -> None:
