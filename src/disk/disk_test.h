@@ -8,6 +8,7 @@
 #include <pthread.h>
 #include <sys/stat.h>
 
+#include "base/wait_test.h"
 #include "disk/crash_test.h"
 
 typedef struct disk_options {
@@ -677,9 +678,8 @@ static inline void another_process_copies(void **state)
     assert_int_equal(kind->copy(dir.path, path, NULL), CAKE_ENOTFOUND);
     pid_t child = fork();
     if (child == 0) {
-        int err = CAKE_ENOTFOUND; /* until there is something: no handles of the parent are used here */
-        for (unsigned i = 0; err == CAKE_ENOTFOUND && i < 120000; i++, usleep(1000))
-            err = kind->copy(dir.path, path, NULL);
+        int err; /* The child uses no handles of the parent. */
+        WAIT_UNTIL((err = kind->copy(dir.path, path, NULL)) != CAKE_ENOTFOUND);
         _exit(err == 0 ? 0 : 1);
     }
     assert_int_equal(disk_open(kind, dir.path, 3, &storage), 0);

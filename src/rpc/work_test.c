@@ -1,4 +1,5 @@
 /* Handlers that block: which of them runs when. In real time, since a simulated one cannot wait for another. */
+#include "base/wait_test.h"
 #include "rpc/fixture.h"
 
 static atomic_bool has_come;
@@ -6,11 +7,9 @@ static atomic_bool has_come;
 /* Returns only once handle_come has run. */
 static void handle_wait(cake_rpc_call_t *call, void *arg)
 {
-    cake_env_t *env = arg;
-    uint64_t until_ns = cake__now_ns(env) + REAL_PATIENCE_MS / 8 * CAKE_NS_PER_MS;
-    while (!atomic_load(&has_come) && cake__now_ns(env) < until_ns)
-        nanosleep(&(struct timespec){0, 200000}, NULL);
-    cake_rpc_fail(call, atomic_load(&has_come) ? CAKE_ECONFLICT : CAKE_ETIMEDOUT, NULL);
+    (void)arg;
+    WAIT_UNTIL(atomic_load(&has_come));
+    cake_rpc_fail(call, CAKE_ECONFLICT, NULL);
 }
 
 static void handle_come(cake_rpc_call_t *call, void *arg)
@@ -51,8 +50,7 @@ static void a_handler_that_takes_long_holds_up_no_other(void **state)
         fixture_envs(&fixture, false, 1);
         fixture_listen(&fixture, server, NULL);
         fixture_open(&fixture, usual_channel);
-        cake_rpc_service_t service = {
-            .name = "jobs", .methods = methods, .count = CAKE_COUNT_OF(methods), .arg = fixture.server_env};
+        cake_rpc_service_t service = {.name = "jobs", .methods = methods, .count = CAKE_COUNT_OF(methods)};
         assert_int_equal(cake_rpc_add_service(fixture.server, &service), 0);
         assert_int_equal(cake_channel_call(fixture.channel, "/test/echo", NULL, 0, NULL, NULL), 0);
         atomic_store(&has_come, false);

@@ -10,6 +10,7 @@
 #include <datacake/lmdb.h>
 #include <datacake/sqlite.h>
 
+#include "base/wait_test.h"
 #include "segments/files_test.h"
 #include "storage/space.h"
 
@@ -211,10 +212,7 @@ static void an_idle_backend_purges_its_last_segment(void **state)
     reopen(fixture);
     assert_int_equal(write_row(fixture->storage, 1, 0, SECRET), 0);
     assert_int_equal(write_row(fixture->storage, 2, 1, ""), 0);
-    for (unsigned polls = 0; has_secret(fixture->dir.path); polls++) {
-        assert_in_range(polls, 0, 6000);
-        usleep(10000);
-    }
+    WAIT_UNTIL(!has_secret(fixture->dir.path));
     expect_rows(fixture->storage, "log", 1);
 }
 

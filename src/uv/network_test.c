@@ -18,6 +18,7 @@
 
 #include <datacake/uv.h>
 
+#include "base/wait_test.h"
 #include "env/env.h"
 #include "uv/latch_test.h"
 
@@ -40,8 +41,7 @@ static bool set_up_loopback(void)
     is_done = only != NULL && fclose(only) == 0 && is_done;
     /* The kernel looks first whether another machine has the address, also here, where there is none. */
     struct sockaddr_in6 ready = {.sin6_family = AF_INET6, .sin6_addr = local.addr, .sin6_scope_id = 1};
-    for (unsigned i = 0; is_done && i < PATIENCE_MS && bind(socket6, (struct sockaddr *)&ready, sizeof ready) != 0; i++)
-        poll(NULL, 0, 1);
+    WAIT_UNTIL(!is_done || bind(socket6, (struct sockaddr *)&ready, sizeof ready) == 0);
     close(socket4);
     close(socket6);
     return is_done;

@@ -12,10 +12,7 @@
 #include <datacake/segments.h>
 #include <datacake/sqlite.h>
 
-/* The time limit of the whole test ends a wait that never succeeds. */
-#define WAIT_UNTIL(condition)                                                                                          \
-    while (!(condition))                                                                                               \
-    usleep(2000)
+#include "base/wait_test.h"
 
 /* A callback blocks at a barrier while the barrier is closed. */
 typedef struct {
