@@ -5,11 +5,11 @@ import contextlib
 import json
 import socket
 import tempfile
-import time
 import unittest
 
 import datacake
 from datacake import TEXT, Node, Transaction, aio
+from waiting import until
 
 PATIENCE = 60
 REDIS = "127.0.0.1:0"
@@ -97,13 +97,10 @@ class Databases(unittest.TestCase):
         self.assertRaises(datacake.InvalidError, Node, 9, redis=REDIS, sharded=[16])
         self.assertRaises(datacake.InvalidError, Node, 9, sharded=[0])
         with Node(9, timeout=PATIENCE, redis=REDIS, sharded=[0]) as node:
-            deadline = time.monotonic() + PATIENCE
-            while node.database_shards().databases != (0,):
-                self.assertLess(time.monotonic(), deadline)
+            until(lambda: node.database_shards().databases == (0,))
             node.database(0).put("key", b"value")
             self.assertEqual(ask_redis(node, "STRLEN key"), b":5")
-            while sum(shard.keys for shard in node.database_shards().shards.values()) != 1:
-                self.assertLess(time.monotonic(), deadline)
+            until(lambda: sum(shard.keys for shard in node.database_shards().shards.values()) == 1)
             self.assertEqual(node.database_shards().shards[0].leader, 9)
 
     def test_a_shard_check_counts_the_commands_across_shards(self) -> None:

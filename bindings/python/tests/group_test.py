@@ -10,11 +10,11 @@ import sys
 import tempfile
 import textwrap
 import threading
-import time
 import unittest
 
 import datacake
 from datacake import TEXT, Node, RejectedError, StateMachineError, aio
+from waiting import until
 
 PATIENCE = 60
 EXAMPLE = pathlib.Path(__file__).parent.parent / "examples" / "work_queue.py"
@@ -84,15 +84,6 @@ class Echo(datacake.StateMachine):
 
     def load(self, snapshot):
         pass
-
-
-def until(condition):
-    """Poll a condition, and return its first true value."""
-    deadline = time.monotonic() + PATIENCE
-    while not (value := condition()):
-        assert time.monotonic() < deadline, "the condition never became true"
-        time.sleep(0.01)
-    return value
 
 
 def python(*arguments, **options):

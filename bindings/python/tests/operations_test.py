@@ -8,12 +8,12 @@ import subprocess
 import sys
 import tempfile
 import threading
-import time
 import unittest
 from unittest import mock
 
 import datacake
 from datacake import Level, Node, aio
+from waiting import until
 
 PATIENCE = 120
 
@@ -37,12 +37,6 @@ class Total(datacake.StateMachine):
 
 def contents(directory):
     return {path: path.is_file() and path.read_bytes() for path in directory.rglob("*")}
-
-
-def eventually(condition):
-    deadline = time.monotonic() + PATIENCE
-    while not condition():
-        assert time.monotonic() < deadline
 
 
 def interrupt(message):
@@ -129,8 +123,8 @@ class Operations(WithDirectory):
         nodes = self.start_three(replace_after=0.5)
         self.start(4, seeds=[nodes[0].address], replace_after=0.5).wait(timeout=PATIENCE)
         nodes[2].close()
-        eventually(lambda: (health := nodes[0].health()).store == datacake.Quorum(4, 3, 0)
-                   and health.registers == datacake.Quorum(3, 3, 1))
+        until(lambda: (health := nodes[0].health()).store == datacake.Quorum(4, 3, 0)
+              and health.registers == datacake.Quorum(3, 3, 1))
 
     def test_a_wait_times_out_and_can_be_interrupted(self):
         node = self.start(1, bootstrap_expect=0)
@@ -143,8 +137,8 @@ class Operations(WithDirectory):
                 return True
 
         for _ in range(70):  # A node runs at most 64 operations, so the interrupted operations must end.
-            eventually(lambda: starts(KeyboardInterrupt, interrupt))
-        eventually(lambda: starts(datacake.ClosedError, lambda _: node.close()))
+            until(lambda: starts(KeyboardInterrupt, interrupt))
+        until(lambda: starts(datacake.ClosedError, lambda _: node.close()))
         for call in node.wait, node.health, node.cluster_uuid, node.recover:
             self.assertRaises(datacake.ClosedError, call)
 

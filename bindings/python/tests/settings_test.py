@@ -8,7 +8,7 @@ import unittest
 import datacake
 from datacake import Node, Setting
 from interchange_test import PATIENCE, run, server
-from operations_test import eventually
+from waiting import until
 
 LARGE = b"x" * (1 << 20 | 1)
 
@@ -95,7 +95,7 @@ class Settings(unittest.TestCase):
             node = stack.enter_context(open_node(8, members[0]["address"], cluster="shop"))
             node.wait_ready(7, 8, timeout=PATIENCE)
             run("wait", f"--http={url}")
-            eventually(lambda: node.published("datacake.config"))
+            until(lambda: node.published("datacake.config"))
             node.set_setting("backup-keep", 30)
             self.assertEqual(run("config", "get", "backup-keep", f"--http={url}"), "30")
             self.assertRaisesRegex(datacake.InvalidError, "node 7 refuses", node.set_setting, "backup-keep", 0)
@@ -106,7 +106,7 @@ class Settings(unittest.TestCase):
             node.pause_moves(timeout=PATIENCE)
             self.assertTrue(is_paused(url))
             node.resume_moves(timeout=PATIENCE)
-            eventually(lambda: not is_paused(url))
+            until(lambda: not is_paused(url))
             node.set_setting("db.1", "cache")
             stored = {name: setting.value for name, setting in node.settings().items() if setting.stored}
             self.assertEqual(stored, {"backup-keep": "30", "max-value-mib": "1", "db.1": "cache"})
@@ -120,14 +120,14 @@ class Settings(unittest.TestCase):
             options = {"cluster": "shop", "data": root / "program", "redis": "127.0.0.1:0"}
             with open_node(8, seed, **options) as learner:
                 learner.wait(timeout=PATIENCE)
-                eventually(lambda: read_limit(learner, "proto-max-bulk-len") == 100 << 20)
+                until(lambda: read_limit(learner, "proto-max-bulk-len") == 100 << 20)
             node = stack.enter_context(open_node(8, seed, **options))
             node.wait(timeout=PATIENCE)
             self.assertEqual(read_limit(node, "proto-max-bulk-len"), 100 << 20)
             run("wait", f"--http={url}")
-            eventually(lambda: node.published("datacake.config"))
+            until(lambda: node.published("datacake.config"))
             node.publish("http", b"127.0.0.1:1")  # The name does not make the program a server.
-            eventually(lambda: "127.0.0.1:1" in run("members", "--json", f"--http={url}"))
+            until(lambda: "127.0.0.1:1" in run("members", "--json", f"--http={url}"))
             node.set_setting("redis-script-timeout-ms", 700)
             self.assertEqual(read_limit(node, "lua-time-limit"), 700)
             node.unset_setting("redis-script-timeout-ms")
