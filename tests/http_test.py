@@ -50,6 +50,11 @@ class Stream:
         return None
 
 
+def has_ttl(answer, seconds, began):
+    """Returns whether the response shows the rest of a TTL that was set after the monotonic time `began`."""
+    return seconds - (time.monotonic() - began) - 1 <= int(answer.headers["X-Datacake-TTL"]) <= seconds
+
+
 # ---- streams --------------------------------------------------------------------------------------------------------
 
 def test_large_values_do_not_end_a_watch(cluster):
@@ -120,17 +125,15 @@ def test_a_watch_begins_with_all_that_is_there(cluster):
 def test_a_server_that_was_paused_makes_up_for_nothing(cluster):
     node = cluster.add("--storage", "memory")
     with Stream(node, "/events") as stream:
-        def wait_for_status(count):
-            for _ in range(count):
-                while stream.next()[0] != "status":
-                    pass
-        wait_for_status(1)
+        uptimes_ms = (data["node"]["uptime_ms"] for name, data in iter(stream.next, None) if name == "status")
+        paused_ms = next(uptimes_ms)
         node.pause()
         time.sleep(5)
         os.kill(node.process.pid, signal.SIGCONT)
-        begun = time.monotonic()
-        wait_for_status(4)
-        assert time.monotonic() - begun > 1.5  # one at once, the others a second apart
+        # The server's own clock shows when it made each event, however late this thread reads the event.
+        resumed_ms = next(uptime_ms for uptime_ms in uptimes_ms if uptime_ms >= paused_ms + 5000)
+        later_ms = [next(uptimes_ms) - resumed_ms for _ in range(3)]
+        assert later_ms[-1] > 1500, later_ms  # The events are a second apart.
 
 
 # ---- answers --------------------------------------------------------------------------------------------------------
@@ -412,6 +415,7 @@ def test_fields_and_members_are_documents_of_their_own(cluster):
     nodes = cluster.of(3, "--storage", "memory")
     for i, field in enumerate(("name", "a%2Fb/c", "%00")):
         assert nodes[i].ask("PUT", f"/maps/site/user%2F7/{field}?consistency=all", b"%d" % i).status == 200
+    began = time.monotonic()
     assert nodes[0].ask("PUT", "/sets/site/user%2F7/name?consistency=all&ttl=1000").status == 200
     answer = nodes[1].ask("GET", "/maps/site/user%2F7/a/b%2Fc")
     assert answer.body == b"1" and nodes[1].ask("GET", "/maps/site/user%2F7/a", None).status == 404
@@ -420,7 +424,7 @@ def test_fields_and_members_are_documents_of_their_own(cluster):
     listed = lines(nodes[2].ask("GET", "/maps/site/user%2F7?values=1"))
     assert [(line["key"], line["value"]) for line in listed] == [("\0", "2"), ("a/b/c", "2"), ("name", "0")], listed
     assert [line["key"] for line in lines(nodes[2].ask("GET", "/maps/site/user%2F7?after=%00&limit=1"))] == ["a/b/c"]
-    assert 990 < int(nodes[1].ask("GET", "/sets/site/user%2F7/name").headers["X-Datacake-TTL"]) <= 1000
+    assert has_ttl(nodes[1].ask("GET", "/sets/site/user%2F7/name"), 1000, began)
     assert nodes[1].ask("PATCH", "/sets/site/user%2F7/name?ttl=none&consistency=all").status == 200
     assert "X-Datacake-TTL" not in nodes[0].ask("GET", "/sets/site/user%2F7/name").headers
     assert nodes[1].ask("PATCH", "/maps/site/user%2F7/none?ttl=none").status == 404
@@ -440,8 +444,9 @@ def test_members_have_scores_and_places(cluster):
         assert nodes[i % 2].ask("PUT", f"/sorted/site/players/{member}?consistency=all", score).status == 200
     answer = nodes[0].ask("GET", "/sorted/site/players/ada")
     assert (answer.body, "ETag" in answer.headers, "X-Datacake-TTL" in answer.headers) == (b"12.5", True, False)
+    began = time.monotonic()
     assert nodes[0].ask("PATCH", "/sorted/site/players/ada?ttl=1000").status == 200
-    assert 990 < int(nodes[0].ask("GET", "/sorted/site/players/ada").headers["X-Datacake-TTL"]) <= 1000
+    assert has_ttl(nodes[0].ask("GET", "/sorted/site/players/ada"), 1000, began)
     every = [("bob", -3, 0), ("ada", 12.5, 1), ("di", 12.5, 2), ("cy/", 1000, 3), ("eve", "inf", 4)]
     for query, expected in (
             ("", every), ("?skip=1&limit=2", every[1:3]), ("?least=-3&most=12.4", every[:1]),
@@ -582,12 +587,16 @@ def test_queries_are_read_as_libraries_write_them(cluster):
 def test_documents_end_at_their_time(cluster):
     node = cluster.of(2, "--storage", "memory")[1]
     with Stream(cluster.nodes[0], "/watch/sessions?values=1") as stream:
-        assert node.ask("PUT", "/kv/sessions/a?ttl=2&consistency=all", b"1").status == 200
+        began = time.monotonic()
+        assert node.ask("PUT", "/kv/sessions/a?ttl=1000&consistency=all", b"1").status == 200
         name, told = stream.next()
         assert (name, told["value"], told["expires"] > told["timestamp"]) == ("put", "1", True)
         answer = node.get("sessions", "a")
-        assert (answer.body, answer.headers["X-Datacake-TTL"]) in ((b"1", "2"), (b"1", "1"))
+        assert answer.body == b"1" and has_ttl(answer, 1000, began)
+        assert node.ask("PUT", "/kv/sessions/a?ttl=1&consistency=all", b"2").status == 200
         name, told = stream.next()
+        if name == "put":  # On a slow machine, the document expires before the watch has read it.
+            name, told = stream.next()
         assert (name, told["key"], told["expired"]) == ("delete", "a", True)
     assert node.get("sessions", "a").status == 404
     assert node.put("sessions", "a", b"2").status == 200
@@ -602,21 +611,23 @@ def test_deadlines_can_be_changed(cluster):
     node = cluster.of(2, "--storage", "memory")[1]
     assert node.ask("PATCH", "/kv/sessions/a?ttl=60").status == 404
     written = node.put("sessions", "a", b"1")
-    for ttl, least in (("60", 50), ("3600", 3590), ("30", 20)):
+    for ttl in 6000, 36000, 3000:
+        began = time.monotonic()
         answer = node.ask("PATCH", f"/kv/sessions/a?ttl={ttl}&consistency=all")
         assert (answer.status, answer.json()) == (200, written.json())
         left = cluster.nodes[0].get("sessions", "a")
-        assert (left.body, least <= int(left.headers["X-Datacake-TTL"]) <= int(ttl)) == (b"1", True)
+        assert left.body == b"1" and has_ttl(left, ttl, began)
     for bad in ("", "?consistency=all"):
         assert node.ask("PATCH", "/kv/sessions/a" + bad).status == 405, bad
     for bad in ("?ttl=0", "?ttl=-1", "?ttl=3155760001", "?ttl=never"):
         assert node.ask("PATCH", "/kv/sessions/a" + bad).status == 400, bad
-    assert int(node.get("sessions", "a").headers["X-Datacake-TTL"]) <= 30
+    assert has_ttl(node.get("sessions", "a"), 3000, began)
     assert node.ask("PATCH", "/kv/sessions/a?ttl=none").status == 200
     assert "X-Datacake-TTL" not in node.get("sessions", "a").headers
     assert node.put("sessions", "a", b"2", **{"If-Match": f'"{written.json()["timestamp"]}"'}).status == 200
+    began = time.monotonic()
     assert node.run("expire", "sessions", "a", "30m").status == 0
-    assert 1790 <= int(node.get("sessions", "a").headers["X-Datacake-TTL"]) <= 1800
+    assert has_ttl(node.get("sessions", "a"), 1800, began)
     assert node.run("expire", "sessions", "a", "never").status == 0
     assert "X-Datacake-TTL" not in node.get("sessions", "a").headers
     assert node.run("expire", "sessions", "b", "30m").status == 1

@@ -52,12 +52,13 @@ def test_what_all_nodes_count_adds_up(cluster):
 
 def test_keys_end_on_every_node(cluster):
     _, clients = start(cluster, 2)
-    assert clients[0]("SET", "token", "x", "PX", 1500) == b"OK"
-    assert clients[0]("INCR", "calls") == 1 and clients[0]("PEXPIRE", "calls", 1500) == 1
-    assert clients[0]("HSET", "session", "user", "ada") == 1 and clients[0]("PEXPIRE", "session", 1500) == 1
-    assert 0 < clients[0]("PTTL", "session") <= 1500
+    assert clients[0]("SET", "token", "x") == b"OK" and clients[0]("INCR", "calls") == 1
+    assert clients[0]("HSET", "session", "user", "ada") == 1 and clients[0]("PEXPIRE", "session", 1500000) == 1
+    assert 0 < clients[0]("PTTL", "session") <= 1500000
     keys = ("token", "calls", "session")
-    wait_for("their arrival", lambda: clients[1]("EXISTS", *keys) == 3 or clients[1]("EXISTS", *keys) == 0)
+    wait_for("their arrival", lambda: clients[1]("EXISTS", *keys) == 3)
+    assert clients[0]("SET", "token", "y", "PX", 500) == b"OK"
+    assert clients[0]("PEXPIRE", "calls", 500) == clients[0]("PEXPIRE", "session", 500) == 1
     wait_for("their end", lambda: [client("EXISTS", *keys) for client in clients] == [0, 0])
 
 
