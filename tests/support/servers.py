@@ -23,19 +23,24 @@ PR_SET_PDEATHSIG = 1
 Value = TypeVar("Value")
 
 
-def poll(condition: Callable[[], Value], seconds: float, step_s: float = 0.1) -> Value:
-    """Returns the first true result of the condition, or its last result when the time is up."""
-    deadline = time.monotonic() + seconds
+def poll(condition: Callable[[], Value], seconds: float, step_s: float = 0.1, max_step_s: float = 0) -> Value:
+    """Returns the first true result of the condition, or its last result when the time is up.
+
+    The pause between two polls is step_s. It grows up to max_step_s, but never beyond 4% of the time waited so far."""
+    began = time.monotonic()
     while True:
         value = condition()
-        if value or time.monotonic() > deadline:
+        waited_s = time.monotonic() - began
+        if value or waited_s > seconds:
             return value
-        time.sleep(step_s)
+        time.sleep(max(step_s, min(0.04 * waited_s, max_step_s)))
 
 
 def wait_for(what: str, condition: Callable[[], Any], seconds: float = PATIENCE_S) -> Any:
-    """Returns the first true result of the condition. Raises an AssertionError when the time is up."""
-    if value := poll(condition, seconds, 0.02):
+    """Returns the first true result of the condition. Raises an AssertionError when the time is up.
+
+    A long wait polls less often, because most polls open a connection or start a process."""
+    if value := poll(condition, seconds, 0.02, max_step_s=0.1):
         return value
     raise AssertionError(f"{what}: not within {seconds} s")
 
