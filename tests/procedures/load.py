@@ -12,6 +12,7 @@ from collections.abc import Iterator
 
 from machines import Machine
 from processes import PATIENCE_S, Answer, wait_for
+from support.servers import poll
 
 OUTAGE_S = PATIENCE_S / 4  # An election is no outage, even on a busy machine.
 PAUSE_S = 0.25
@@ -210,8 +211,10 @@ class Load:
         for client in self.clients:
             with client.lock:
                 for machine in list(self.members):
-                    while self.attempt(client, machine):
-                        time.sleep(0.1)
+                    self.prove_write(client, machine)
+
+    def prove_write(self, client: Client, machine: Machine) -> None:
+        assert poll(lambda: not self.attempt(client, machine), PATIENCE_S), f"{client.name}: node {machine.id} fails"
 
     @contextlib.contextmanager
     def paused(self) -> Iterator[None]:

@@ -24,8 +24,9 @@ import sys
 import time
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
-from processes import DATACAKE, ENVIRONMENT, run_test, wait_for
+from processes import DATACAKE, ENVIRONMENT, PATIENCE_S, run_test, wait_for
 from support.redis_client import Client
+from support.servers import poll
 
 PROGRAMS = pathlib.Path(__file__).resolve().with_name("queues")
 PIP = [sys.executable, "-m", "pip", "install", "--quiet", "--no-compile", "--retries", "1", "--target", "."]
@@ -99,17 +100,16 @@ class Workload:
         """Fails only if the workers stop making progress, however slow the machine is."""
         path = self.directory / "done"
 
-        def has_grown():
+        def is_finished():
             for process in self.producers + self.workers:
                 assert process.poll() is None, f"{process.args} has exited with status {process.returncode}"
-            return path.stat().st_size > size
+            return len(set(self.runs())) >= count
 
         while True:
             size = path.stat().st_size
-            if len(set(self.runs())) >= count:
+            if poll(is_finished, PATIENCE_S, 0.02):
                 return
-            time.sleep(0.02)  # Polling less often leaves the CPU to the workers.
-            wait_for(f"progress toward {count} finished jobs", has_grown)
+            assert path.stat().st_size > size, f"no progress toward {count} finished jobs within {PATIENCE_S} s"
 
     def stop(self):
         for process in self.producers + self.workers:

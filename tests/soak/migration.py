@@ -25,11 +25,12 @@ import redis  # type: ignore[import]
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent))
 from processes import DATACAKE, Cluster
 from support.redis_server import RedisServer
-from support.servers import free_port, memory_bytes, wait_for
+from support.servers import free_port, memory_bytes, poll, wait_for
 
 DBS = 2
 PATIENCE_S = 1200
 KINDS = 20
+SHORT_TTL_MS = 3000  # Every TTL of the load is either shorter than this, or longer than the test.
 
 # The number of a key determines its type. The script creates the keys from ARGV[1] to ARGV[2].
 FILL = """
@@ -79,7 +80,7 @@ def random_commands(rng: random.Random, keys: int, has_field_ttls: bool) -> list
     key, other, kind, word = f"k:{number}", f"k:{(number + KINDS) % keys}", number % KINDS, f"m{rng.randrange(9)}"
     session = f"session:{rng.randrange(500)}"
     choices: list[list[list[Any]]] = [
-        [["HINCRBY", session, "visits", 1], ["PEXPIRE", session, rng.randrange(50, 3000)]],
+        [["HINCRBY", session, "visits", 1], ["PEXPIRE", session, rng.randrange(50, SHORT_TTL_MS)]],
         [["SET", f"lock:{word}", number, "NX", "PX", 200]],
         rng.choice([[["DEL", key]], [["RENAME", key, other]], [["PERSIST", key]], [["EXPIRE", key, 90000]],
                     [["PEXPIRE", key, 500], ["PERSIST", key]], [["MOVE", key, 1]], [["COPY", key, other, "REPLACE"]]])]
@@ -170,6 +171,13 @@ def scan(client: Any) -> Iterator[list[bytes]]:
         yield keys
 
 
+def compare_sizes(source: Any, other: Any) -> int:
+    """Returns the difference between the numbers of keys. DBSIZE counts an expired key until the server deletes it."""
+    def get_difference() -> int:
+        return int(abs(source.execute_command("DBSIZE") - other.execute_command("DBSIZE")))
+    return 0 if poll(lambda: get_difference() == 0, 10) else get_difference()
+
+
 def compare(source_port: int, ports: dict[str, int], has_field_ttls: bool) -> int:
     """Compares each server with the source, and returns the number of differences."""
     differences, total = dict.fromkeys(ports, 0), 0
@@ -185,7 +193,7 @@ def compare(source_port: int, ports: dict[str, int], has_field_ttls: bool) -> in
                     if wanted != found and differences[name] <= 5:
                         print(f"{name}: {key!r} in database {db} is {found!r:.300} instead of {wanted!r:.300}")
         for name, other in others.items():
-            differences[name] += abs(source.execute_command("DBSIZE") - other.execute_command("DBSIZE"))
+            differences[name] += compare_sizes(source, other)
     for name, count in differences.items():
         print(f"{name}: compared {total} keys with redis-py, {count} differences")
     return sum(differences.values())
@@ -270,7 +278,7 @@ def main() -> int:
         else:
             migrate(cluster, port, targets, options.keys, has_field_ttls)
 
-        time.sleep(4)  # The short TTLs end, so the keys are the same during the whole comparison.
+        wait_for_short_ttls([port, ports[-1]])
         if options.method != "replicate":
             return 1 if compare(port, {"Datacake": ports[-1]}, has_field_ttls) else 0
         is_valkey = b"valkey_version" in connect(port).execute_command("INFO", "server")
@@ -279,6 +287,13 @@ def main() -> int:
             subprocess.run([DATACAKE, "export", "--format", "valkey" if is_valkey and has_field_ttls else "rdb",
                             *targets], stdout=file, check=True)
         return 1 if compare(port, {"Datacake": ports[-1], "the export": copy.start().port}, has_field_ttls) else 0
+
+
+def wait_for_short_ttls(ports: list[int]) -> None:
+    """Waits until a later key has expired on each server, so that no key expires during the comparison."""
+    for port in ports:
+        connect(port).execute_command("SET", "canary", "", "PX", SHORT_TTL_MS)
+    wait_for("the short TTLs", lambda: not any(connect(port).execute_command("EXISTS", "canary") for port in ports))
 
 
 def has_all_replicas(port: int, count: int) -> bool:

@@ -240,7 +240,7 @@ class Trial:
         self.check_expired(first, self.expired())
         self.check()
         self.phase("1 is back")
-        time.sleep(BRIEF_S)
+        assert poll(lambda: len(self.expired()) == len(self.brief), PATIENCE_S), "the brief sessions do not expire"
         self.check()
 
 
