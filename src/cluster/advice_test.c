@@ -1,5 +1,6 @@
 /* These tests check that healthy procedures work through any node and raise no alarm. ctest: no-tsan: one thread */
 #include "cluster/health/health_test.h"
+#include "cluster/placement_test.h"
 
 #define SNAPSHOT_BYTES 2000000u
 
@@ -34,6 +35,45 @@ static void a_drained_node_is_not_reported_as_down(void **state)
             .action = CAKE_CLUSTER_FORGET, .node_id = id, .drain = true, .confirm = true};
         assert_int_equal(operate(&test, 1, drain), 0);
     }
+    test_close(&test);
+}
+
+static void leave(int err, void *registers)
+{
+    assert_int_equal(err, 0);
+    cake__membership_leave(((cake_registers_t *)registers)->node);
+}
+
+/* Takes the last steps of a drain without a pause, so that the node has not published its write when it leaves. */
+static int end_drain(void *arg)
+{
+    cake_registers_t *registers = arg;
+    cake__record_t next = *cake__record(registers);
+    next.decommissions[0].stage = CAKE__IS_REMOVED;
+    return cake__record_write(registers, &next, leave, registers);
+}
+
+/* The operation's latest read of the record is less than a second old, but it precedes the end of the drain. */
+static void a_drained_node_may_leave_before_gossip_has_spread_its_record(void **state)
+{
+    test_cluster_t test = {0};
+    cake_cluster_operation_t operation = drain(4, false);
+    operated_t operated;
+    voting_open(&test.voting, 4);
+    for (int id = 1; id <= 4; id++)
+        await_ready(&test, id);
+    registers_on(&test, 4)->has_replicas = true; /* The node does not end its drain on its own. */
+    expect(&test, 2, operation, CAKE_ETIMEDOUT, "waiting for node 4 to deliver its writes");
+    operation.on_progress = refuse_alarm;
+    start(&test, 2, operation, &operated);
+    wait_ms(&test, 200);
+    assert_int_equal(cake__registers_run(registers_on(&test, 4), end_drain, registers_on(&test, 4)), 0);
+    while (cake__member_is_live(cake__node_told(node_on(&test, 2), 4)))
+        wait_ms(&test, 1);
+    assert_int_equal(cake__record_find(cake__record(registers_on(&test, 2)), 4)->stage, CAKE__IS_DRAINING);
+    await(&test, &operated);
+    assert_int_equal(operated.err, 0);
+    assert_string_equal(operated.outcome.message, "node 4 was removed from the cluster");
     test_close(&test);
 }
 
@@ -90,6 +130,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_drained_node_is_not_reported_as_down),
+        cmocka_unit_test(a_drained_node_may_leave_before_gossip_has_spread_its_record),
         cmocka_unit_test(a_node_without_groups_changes_the_count_of_a_group),
         cmocka_unit_test(a_slow_copy_after_a_rescue_suggests_no_recovery),
     };
