@@ -180,6 +180,22 @@ static void without_a_majority_only_the_store_changes(void **state)
     test_close(&test);
 }
 
+static void a_removal_without_a_majority_asks_for_its_repetition(void **state)
+{
+    test_cluster_t test = {0};
+    open_cluster(&test, 3);
+    crash_node(&test, 2);
+    kill_node(&test, 3);
+    expect(&test, 1, forget(3, true), 0,
+           "only the store has changed: start the other nodes and repeat this command, or run datacake recover");
+    restart_node(&test, 2);
+    wait_ms(&test, 60000);
+    assert_voters(&test, "123"); /* The first command could not store its confirmation. */
+    expect(&test, 1, forget(3, true), 0, "node 3 was removed");
+    assert_voters(&test, "12");
+    test_close(&test);
+}
+
 static void a_cluster_grows_from_one_node_to_five_and_back(void **state)
 {
     test_cluster_t test = {0};
@@ -598,6 +614,7 @@ int main(void)
         cmocka_unit_test(a_confirmed_drain_also_ends_the_votes_of_removed_nodes),
         cmocka_unit_test(a_stopped_node_shrinks_the_quorums_only_with_confirm),
         cmocka_unit_test(without_a_majority_only_the_store_changes),
+        cmocka_unit_test(a_removal_without_a_majority_asks_for_its_repetition),
         cmocka_unit_test(a_cluster_grows_from_one_node_to_five_and_back),
         cmocka_unit_test(a_drained_node_delivers_its_writes_and_never_returns),
         cmocka_unit_test(a_node_whose_drain_was_abandoned_accepts_writes_again),
@@ -617,5 +634,6 @@ int main(void)
         cmocka_unit_test(a_shrink_waits_for_a_majority_of_the_remaining_voters),
         cmocka_unit_test(a_drain_resumes_after_any_crash),
     };
+    cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
