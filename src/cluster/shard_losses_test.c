@@ -522,6 +522,85 @@ static void the_plan_keeps_its_format_until_all_nodes_have_lineages(void **state
     close_all(&voting, disks);
 }
 
+typedef struct {
+    cake_watch_t *watch;
+    uint8_t position[256];
+    size_t position_len;
+    int resets, documents;
+} reader_t;
+
+static void on_event(void *arg, const cake_shard_event_t *event)
+{
+    reader_t *reader = arg;
+    reader->resets += event->kind == CAKE_WATCH_RESET;
+    reader->documents = event->kind == CAKE_WATCH_RESET ? 0 : reader->documents + (event->kind == CAKE_WATCH_CHANGE);
+    assert_in_range(event->position.len, 1, sizeof reader->position);
+    memcpy(reader->position, event->position.data, reader->position_len = event->position.len);
+}
+
+static void follow(voting_t *voting, int id, reader_t *reader)
+{
+    const cake_slice_t position = cake__slice(reader->position, reader->position_len);
+    const cake_shard_watch_options_t options = {sizeof options,   "ks", &position,
+                                                position.len > 0, 1000, .only_local = true};
+    assert_int_equal(cake_store_watch_shards(store_at(voting, id), &options, on_event, reader, &reader->watch), 0);
+    pass_ms(voting, 10000);
+}
+
+/* Nodes 4 and 5 are lost with a write that the reader has received. Node 6 has the other documents. */
+static void lose_reported_write(voting_t *voting, reader_t *reader)
+{
+    open_shard(voting, 3);
+    assert_int_equal(put_text(&voting->cluster, 5, "kept", "v", CAKE_ALL), 0);
+    crash(voting, 6);
+    assert_int_equal(put_text(&voting->cluster, 5, "lost", "v", CAKE_QUORUM), 0);
+    follow(voting, 5, reader);
+    assert_int_equal(reader->documents, KEYS + 2);
+    cake_watch_stop(reader->watch);
+    crash(voting, 4);
+    crash(voting, 5);
+    restart(voting, 6);
+    pass_ms(voting, 20000);
+    assert_outcome(voting, removal(4, true), 0, "node 4 was removed");
+    assert_outcome(voting, removal(5, true), 0, "The majority of shard 0 of keyspace ks is lost");
+    await_placement(voting);
+}
+
+/* Without a loss, a watch waits a minute for the changes that its position includes. */
+static void a_watch_does_not_wait_for_changes_that_were_lost(void **state)
+{
+    voting_t voting = {0};
+    reader_t reader = {0};
+    lose_reported_write(&voting, &reader);
+    follow(&voting, 6, &reader);
+    assert_int_equal(reader.resets, 1);
+    assert_int_equal(reader.documents, KEYS + 1);
+    voting_close(&voting);
+}
+
+/* Node 6 stops catching up when the only node with a further write crashes, so no commit wakes the watch. */
+static void a_watch_waits_for_lost_changes_only_while_its_node_catches_up(void **state)
+{
+    voting_t voting = {0};
+    reader_t reader = {0};
+    refusing_t refusing[7];
+    lose_reported_write(&voting, &reader);
+    const int writer = cake__shard_is_local(&sharded_at(&voting, 1)->shards[0]) ? 1 : 2;
+    for (int id = 1; id <= 6; id++) {
+        if (id != writer && store_at(&voting, id) != NULL)
+            refuse_documents(voting.cluster.members[id].storage, &refusing[id], CAKE_EIO);
+    }
+    assert_int_equal(put_text(&voting.cluster, writer, "late", "v", CAKE_NONE), 0);
+    pass_ms(&voting, 5000);
+    follow(&voting, 6, &reader);
+    assert_int_equal(reader.resets, 0);
+    crash(&voting, writer);
+    pass_ms(&voting, 30000);
+    assert_int_equal(reader.resets, 1);
+    assert_int_equal(reader.documents, KEYS + 1);
+    voting_close(&voting);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -543,6 +622,8 @@ int main(void)
         cmocka_unit_test(a_copy_from_before_a_load_revives_no_document),
         cmocka_unit_test(a_stop_leaves_only_a_write_in_flight_uncertain),
         cmocka_unit_test(the_plan_keeps_its_format_until_all_nodes_have_lineages),
+        cmocka_unit_test(a_watch_does_not_wait_for_changes_that_were_lost),
+        cmocka_unit_test(a_watch_waits_for_lost_changes_only_while_its_node_catches_up),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);
