@@ -128,10 +128,55 @@ static void an_attempt_on_a_row_that_is_never_chosen(world_t *world)
     try_new(world, reading, 2, A | B, A | B);
 }
 
-static void (*const schedules[])(world_t *) = {
-    two_rows_that_were_not_chosen,         a_row_that_was_not_listed,
-    a_row_that_is_half_collected,          a_failed_write_that_turns_up,
-    an_accept_that_comes_after_the_delete, an_attempt_on_a_row_that_is_never_chosen};
+/* d and e fail before they have any row. Of the acceptors that remain, only b has the chosen row. */
+static void a_change_that_is_reverted(world_t *world)
+{
+    try_new(world, addition, 0, A | B, A | B);
+    mover_begin(world, C | D | E);
+    flow(world, (reach_t){0});
+    world->successor.missing_prepares = world->successor.missing_accepts = A | D | E;
+    successor_propose(world, REVERT);
+    expect(world, world->reverts == 1, "a majority of the old acceptors cannot revert a change");
+    world->nodes[2].highest = 100;
+    try_new(world, reading, 2, B | C | D | E, B | C | D | E);
+}
+
+/* Of the old acceptors, a has not heard of the completion, and none of them has the latest row. */
+static void a_revert_after_the_completion(world_t *world)
+{
+    mover_begin(world, D | E);
+    world->successor.missing_accepts = A;
+    flow(world, (reach_t){.writes = D | E, .lists = A | B});
+    try_new(world, addition, 0, D | E, D | E);
+    world->successor.missing_accepts = 0;
+    for (unsigned missing = A | B | C; missing > 0; missing--) {
+        world->successor.missing_prepares = missing | D | E;
+        successor_propose(world, REVERT);
+    }
+    try_new(world, reading, 2, D | E, D | E);
+}
+
+/* Only a has accepted the revert, so the mover's proposal to complete the change must find it. */
+static void a_completion_after_an_interrupted_revert(world_t *world)
+{
+    mover_begin(world, C | D | E);
+    world->successor.missing_accepts = B | C | D | E;
+    successor_propose(world, REVERT);
+    world->successor.missing_accepts = 0;
+    flow(world, (reach_t){.writes = D | E, .lists = A | B});
+    expect(world, world->reverts == 1, "the completion has not found the revert");
+    try_new(world, reading, 2, A | B, A | B);
+}
+
+static void (*const schedules[])(world_t *) = {two_rows_that_were_not_chosen,
+                                               a_row_that_was_not_listed,
+                                               a_row_that_is_half_collected,
+                                               a_failed_write_that_turns_up,
+                                               an_accept_that_comes_after_the_delete,
+                                               an_attempt_on_a_row_that_is_never_chosen,
+                                               a_change_that_is_reverted,
+                                               a_revert_after_the_completion,
+                                               a_completion_after_an_interrupted_revert};
 
 const unsigned directed_count = CAKE_COUNT_OF(schedules);
 

@@ -23,10 +23,11 @@ static bool schedules_hold(uint64_t first, uint64_t count)
         }
     }
     printf("%" PRIu64 " schedules: %" PRIu64 " of %" PRIu64 " operations answered, %" PRIu64
-           " changes of the acceptors; %" PRIu64 " collected a row, in %" PRIu64 " others the history lost marks\n",
-           count, totals.answered, totals.ops, totals.changes, totals.collected, totals.overflowed);
-    return count < 1000 ||
-           (2 * totals.answered > totals.ops && totals.changes > 0 && totals.collected > 0 && totals.overflowed > 0);
+           " changes of the acceptors, %" PRIu64 " of them reverted; %" PRIu64 " collected a row, in %" PRIu64
+           " others the history lost marks\n",
+           count, totals.answered, totals.ops, totals.changes, totals.reverts, totals.collected, totals.overflowed);
+    return count < 1000 || (2 * totals.answered > totals.ops && totals.changes > totals.reverts && totals.reverts > 0 &&
+                            totals.collected > 0 && totals.overflowed > 0);
 }
 
 static bool directed_holds(unsigned number)

@@ -1,4 +1,4 @@
-/* mover.c: a change of the acceptors, as register/moving.c makes it. Choosing a configuration is one step here. */
+/* mover.c: a change of the acceptors, as register/moving.c makes it. Choosing a joint epoch is one step here. */
 #include "paxos/model/world.h"
 
 static message_t question_of(const world_t *world, kind_t kind)
@@ -18,7 +18,8 @@ void mover_begin(world_t *world, unsigned wanted)
             voter_entries[count++] = (cake__voter_entry_t){(uint16_t)(i + 1), 1, 0};
     *configuration_at(world->epoch + 1) =
         cake__configuration_joint(configuration_at(world->epoch), voter_entries, count);
-    node_learn(world, MOVER, ++world->epoch);
+    world->successor = (successor_t){.epoch = ++world->epoch};
+    node_learn(world, MOVER, world->epoch);
     mover_list(world);
 }
 
@@ -71,9 +72,8 @@ void mover_go_on(world_t *world)
         copy(world);
     } else if (mover->stage == COPYING && mover->read == NOBODY &&
                cake__is_majority(mover->answered, configuration->new)) {
-        *configuration_at(world->epoch + 1) = cake__configuration_final(configuration);
-        *mover = (mover_t){.question = mover->question};
-        node_learn(world, MOVER, ++world->epoch);
+        world->successor.has_moved = true;
+        successor_propose(world, COMPLETION);
     }
 }
 

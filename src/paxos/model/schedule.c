@@ -36,6 +36,7 @@ typedef struct schedule {
     uint64_t clock;     /* of ids: it stands, or has a tick a step, or jumps */
     uint64_t tick;
     unsigned touches;             /* in thousandths */
+    unsigned proposals;           /* So many thousandths of the steps try to end a joint epoch. */
     message_t late[MESSAGES_MAX]; /* they take much longer than others */
     unsigned late_count, sorted;  /* so many messages of the world are known not to be late */
 } schedule_t;
@@ -152,6 +153,16 @@ static void change_acceptors(schedule_t *schedule)
     mover_begin(&schedule->world, wanted);
 }
 
+/* Any coordinator may revert at any time. The mover's own proposal then misses the same acceptors. */
+static void propose_successor(schedule_t *schedule)
+{
+    successor_t *successor = &schedule->world.successor;
+    successor->missing_prepares = below(schedule, 1u << ACCEPTORS);
+    successor->missing_prepares &= below(schedule, 1u << ACCEPTORS);
+    successor->missing_accepts = below(schedule, 1u << ACCEPTORS);
+    successor_propose(&schedule->world, happens(schedule, successor->has_moved ? 500 : 200) ? REVERT : COMPLETION);
+}
+
 static void deliver_one(schedule_t *schedule)
 {
     world_t *world = &schedule->world;
@@ -219,6 +230,8 @@ static bool step(schedule_t *schedule)
         node_learn(world, below(schedule, NODES), world->epoch);
     if (world->mover.stage != RESTING && happens(schedule, 10))
         mover_list(world);
+    if (happens(schedule, schedule->proposals))
+        propose_successor(schedule);
     deliver_one(schedule);
     return true;
 }
@@ -251,6 +264,7 @@ const char *run_schedule(uint64_t seed, totals_t *totals)
     schedule.shape = shapes[seed % CAKE_COUNT_OF(shapes)];
     schedule.shape.ops -= below(&schedule, schedule.shape.ops / 2);
     schedule.touches = seed / CAKE_COUNT_OF(shapes) % 8 == 7 ? 250 : 0;
+    schedule.proposals = seed / CAKE_COUNT_OF(shapes) % 8 == 6 && schedule.shape.changing != 0 ? 200 : 0;
     schedule.lagging = below(&schedule, ACCEPTORS + 1);
     schedule.patience = 5u << below(&schedule, 5);
     schedule.eagerness = 20u << below(&schedule, 3);
@@ -266,6 +280,7 @@ const char *run_schedule(uint64_t seed, totals_t *totals)
     totals->answered += (unsigned)__builtin_popcountll(world->answered);
     totals->collected += world->removed.number != 0;
     totals->changes += (world->epoch - 1) / 2;
+    totals->reverts += world->reverts;
     totals->overflowed += world->removed.number == 0 && row_at(world->chosen)->is.lost != 0;
     end_quietly(&schedule, CAKE__PAXOS_READ);
     end_quietly(&schedule, CAKE__PAXOS_ADD);

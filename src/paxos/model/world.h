@@ -3,6 +3,7 @@
  *
  *   acceptors.c   their disks, and what they answer        nodes.c   calls, rounds, forwarding, the collector
  *   mover.c       changes of the acceptors                 check.c   what has to hold
+ *   successor.c   the decision to complete or revert them
  *
  * A world has no pointer to anything that changes, so it can be copied. Rows and configurations are numbers in it. */
 #ifndef CAKE_PAXOS_MODEL_WORLD_H
@@ -92,6 +93,18 @@ typedef struct mover {
     uint64_t floor, gone;
 } mover_t;
 
+typedef enum proposal { UNDECIDED, COMPLETION, REVERT } proposal_t;
+
+/* This register decides how the latest joint epoch ends. It outlives that epoch, because a coordinator may be late. */
+typedef struct successor {
+    uint64_t epoch; /* This is the joint epoch, or 0 before the first change. */
+    uint64_t rounds;
+    bool has_moved; /* The new acceptors have all rows, so a coordinator may propose the completion. */
+    proposal_t chosen;
+    row_id_t rows[ACCEPTORS];
+    unsigned missing_prepares, missing_accepts; /* If bit i is set, acceptor i does not receive these requests. */
+} successor_t;
+
 typedef struct world {
     const char *broken;     /* the first promise that was */
     uint64_t epoch;         /* the last that was chosen */
@@ -102,6 +115,8 @@ typedef struct world {
     cake__ballot_t deleted; /* what the collector asks about */
     uint64_t floors[CAKE__VOTERS_MAX];
     mover_t mover;
+    successor_t successor;
+    unsigned reverts;
     acceptor_t acceptors[ACCEPTORS];
     unsigned retries; /* so many more rounds may begin again */
     unsigned op_count, call_count, message_count;
@@ -156,6 +171,11 @@ void mover_list(world_t *world);
 void mover_receive(world_t *world, const message_t *message);
 void mover_go_on(world_t *world);
 
+/* ---- successor.c ---- */
+
+/* Runs one round. The epoch ends if that round is the first to learn a decision. */
+void successor_propose(world_t *world, proposal_t proposal);
+
 /* ---- check.c ---- */
 
 void expect(world_t *world, bool holds, const char *otherwise);
@@ -167,7 +187,7 @@ void check_history(world_t *world);
 /* ---- schedule.c, directed.c, explore.c: each returns what was broken, or NULL ---- */
 
 typedef struct totals {
-    uint64_t ops, answered, collected, changes, overflowed, states;
+    uint64_t ops, answered, collected, changes, reverts, overflowed, states;
 } totals_t;
 
 extern bool is_traced;
