@@ -74,8 +74,9 @@ def check_closed(cluster, node):
     assert b"database 2 is not loaded" in result.out and b"keyspace orders is not loaded" in result.out, result.out
 
 
-def read_log(node):
-    return (node.dir / "log").read_text()
+def wait_for_log(node, event):
+    """A thread of the server writes the log, so a line can appear after the response to its request."""
+    wait_for(f"the log line '{event}'", lambda: event in (node.dir / "log").read_text())
 
 
 def test_a_database_is_twice_as_large_as_the_memory_of_a_node(cluster):
@@ -88,7 +89,7 @@ def test_a_database_is_twice_as_large_as_the_memory_of_a_node(cluster):
     expected = read(first)
     succeed(first.run("replicas", "1"))
     succeed(first.run("shards", "--pause"))
-    assert "has paused the moves of all data" in read_log(first)
+    wait_for_log(first, "has paused the moves of all data")
     succeed(first.run("backup", backup))
     first.kill()
     second.kill()
@@ -116,7 +117,7 @@ def test_a_database_is_twice_as_large_as_the_memory_of_a_node(cluster):
     output = succeed(cluster.nodes[-1].run("restore", "--shards", backup))
     assert f"loaded 2 sharded databases with {len(KEYS) + 4} keys" in output and "loaded 1 sharded keyspace " in output
     for event in "loading database 2", "loaded database 2", "loaded 1 sharded keyspace":
-        assert event in read_log(cluster.nodes[-1]), event
+        wait_for_log(cluster.nodes[-1], event)
     assert read(first) == expected
     assert sorted(shard["replicas"] for shard in list_shards(first)) == [[1], [3], [4]]
     assert "Unrecognized" in str(Client(first)("XCLAIM", "stream", "group", "reader", 0, "1-0", "RESTORING"))
