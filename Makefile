@@ -7,7 +7,8 @@ CMAKE = cmake --preset
 CONFIGURE = scripts/setup build && mkdir -p build && { $(CMAKE) $1 >build/$1.log 2>&1 || { cat build/$1.log; exit 1; }; }
 
 .DEFAULT_GOAL := all
-.PHONY: all demo test check check-all docs bench install uninstall dist deb wheel release format tidy coverage clean help
+.PHONY: all demo test check check-long check-all campaign docs bench install uninstall dist deb wheel artifacts release
+.PHONY: format tidy coverage clean help
 
 all: ## build the libraries, the server and the examples (build/release)
 	@$(call CONFIGURE,release)
@@ -28,9 +29,17 @@ check: ## build and run the short test suite, in a few minutes
 	@scripts/setup check
 	@scripts/check quick
 
-check-all: ## run all tests, sanitizers, fuzzers, linters and package checks
+check-long: ## run the checks that are too slow for CI; a second call runs only the steps that have not passed
 	@scripts/setup all
-	@scripts/check
+	@scripts/check long
+
+check-all: ## run all tests, sanitizers, fuzzers, linters and package checks, without shortcuts
+	@scripts/setup all
+	@scripts/check all
+
+campaign: ## run unused seeds of the simulator, as in make campaign WORKLOAD=sharded [CPU_SECONDS=3600]
+	@scripts/setup check
+	@scripts/campaign $(WORKLOAD) $(if $(CPU_SECONDS),--cpu-seconds $(CPU_SECONDS))
 
 docs: ## build the manual as a searchable site (build/site)
 	@scripts/setup docs
@@ -68,11 +77,13 @@ wheel: all ## build the Python package, with its libraries and the server (build
 	@scripts/setup wheel
 	@scripts/wheel $(RELEASE) build/dist
 
-release: all ## build the server's tarball, the OCI image, the chart, all packages and checksums (build/artifacts); check the packaging
+artifacts: all ## build the server's tarball, the OCI image, the chart, all packages and checksums (build/artifacts)
 	@scripts/setup release
 	@scripts/release all $(RELEASE) build/artifacts
+
+release: artifacts ## build the artifacts, and then run make check-all
 	@scripts/setup all
-	@scripts/check packaging
+	@scripts/check all
 
 format: ## run clang-format on every C file
 	@scripts/setup all

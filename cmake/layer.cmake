@@ -63,7 +63,8 @@ endfunction()
 #   no-asan, no-tsan   it is left out of that run of scripts/check; the latter also if it has a simulated cluster and no
 #                      threads of its own
 #   serial             no other test runs at the same time
-#   long               `make check` omits it, and so do the sanitizers in CI; its code is optimized
+#   long               `make check` omits it, and scripts/checks/tiers.py says when it runs; its code is optimized
+#   peer               it starts Redis or Valkey, so `make check-long` runs it once with each
 #   sim                it uses no real clock, so it runs with a low priority
 #   slow               it may take 20 minutes instead of 10, as all tests may under sanitizers
 # The limits are this high because a test of half a minute may take ten times as long on a busy machine. If a test

@@ -60,5 +60,5 @@ foreach(script ${shell_scripts} ${python_scripts})
 endforeach()
 # Random faults for two minutes, or for DATACAKE_SOAK_S seconds.
 set_tests_properties(test-soak PROPERTIES LABELS soak COST 100) # the longest begin first
-set_tests_properties(test-mutants test-fetch PROPERTIES COST 200)
+set_tests_properties(test-fetch PROPERTIES COST 200)
 set_tests_properties(test-queues PROPERTIES SKIP_RETURN_CODE 77) # The test skips itself if pip cannot install RQ.

@@ -1,5 +1,4 @@
-"""Runs the steps of scripts/check as one dependency graph, and reports their results. CTest does the scheduling."""
-import collections
+"""Runs the steps of scripts/check as one dependency graph. CTest does the scheduling."""
 import dataclasses
 import enum
 import itertools
@@ -9,14 +8,15 @@ import pathlib
 import re
 import subprocess
 import sys
-from collections.abc import Iterable, Sequence
+import time
+from collections.abc import Callable, Iterable, Sequence
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent
+from .commands import EXIT_SKIPPED
+
+ROOT = pathlib.Path(__file__).resolve().parents[2]
 LOGS = pathlib.Path("build/logs")
 GRAPH = LOGS / "graph"
 CORES = len(os.sched_getaffinity(0))
-EXIT_SKIPPED = 77
-LOG_TAIL_LINES = 60
 
 
 class Kind(enum.Enum):
@@ -35,6 +35,23 @@ class Kind(enum.Enum):
 POOL_SLOTS = {"real_time": 6 * CORES, "parallel": 1, "computing": CORES}
 
 
+@dataclasses.dataclass(frozen=True)
+class Inputs:
+    """Everything besides its command that can change the result of a step. The default is always safe."""
+
+    programs: tuple[str, ...] = ()  # The builds that the step needs write these files.
+    patterns: tuple[str, ...] = ("*",)  # The step reads the source files that match these patterns,
+    ignored: tuple[str, ...] = ()  # unless they also match one of these patterns.
+    files: tuple[str, ...] = ()  # The step reads these source files in any case.
+    text: str = ""  # This is an input that is no file, such as a commit.
+    has_optional_packages: bool = True  # The step may use packages that `make check` does not install.
+
+
+def only(*programs: str, patterns: tuple[str, ...] = ()) -> Inputs:
+    """Returns the inputs of a step that starts only these programs, and reads only the files that match."""
+    return Inputs(programs, patterns, has_optional_packages=False)
+
+
 @dataclasses.dataclass
 class Step:
     name: str  # SECTION/NAME
@@ -48,18 +65,34 @@ class Step:
     is_exclusive: bool = False  # No other step runs at the same time.
     cost: float = 0  # Steps with a higher cost start earlier.
     limit_s: int = 1200
+    labels: frozenset[str] = frozenset()  # These are the labels of a test in CMake.
+    inputs: Inputs = dataclasses.field(default_factory=Inputs)
+    is_reusable: bool = True  # A pass of the step can stand in for another run.
+
+    @property
+    def section(self) -> str:
+        return self.name.partition("/")[0]
+
+    @property
+    def short_name(self) -> str:
+        return self.name.partition("/")[2]
 
     @property
     def log(self) -> pathlib.Path:
         return LOGS / f"{self.name}.log"
 
+    @property
+    def pass_file(self) -> pathlib.Path:
+        return LOGS / f"{self.name}.passed"
+
 
 @dataclasses.dataclass
 class Result:
     name: str
-    status: str  # ok, FAILED, skipped, or blocked by a step that has failed
+    status: str  # ok, FAILED, skipped, reused from an earlier run, or blocked by a step that has failed
     elapsed_s: float = 0
     cpu_s: float = 0
+    ended_at: float = 0  # This is a value of time.monotonic().
 
 
 def with_needs(wanted: Iterable[str], steps: list[Step]) -> list[Step]:
@@ -74,7 +107,7 @@ def with_needs(wanted: Iterable[str], steps: list[Step]) -> list[Step]:
 
 def describe_for_ctest(step: Step, after: list[str]) -> str:
     niceness, pool, slots = step.kind.value
-    limit_s = step.limit_s if niceness == 0 else 3600  # A step with a low priority can wait long for the CPU.
+    limit_s = step.limit_s if niceness == 0 else max(step.limit_s, 3600)  # A low priority means long waits for the CPU.
     command = ["bash", "-c", 'TIMEFORMAT="CPU seconds: %U + %S"; { time "$@"; } >"$0" 2>&1 </dev/null', ROOT / step.log,
                "env", *(f"{name}={value}" for name, value in step.environment.items()),
                "nice", f"-n{niceness}", sys.executable, "-IS", ROOT / "scripts/limit", limit_s, *step.command]
@@ -110,50 +143,29 @@ def read_log(step: Step) -> tuple[list[str], float]:
     return text[:times.start()].splitlines(), float(f"{times[1]}.{times[2]}") + float(f"{times[3]}.{times[4]}")
 
 
-def print_result(step: Step, result: Result, output: list[str]) -> None:
-    print(f"  {result.status:8}{step.name:44}{result.elapsed_s:7.1f} s{result.cpu_s:7.1f} s of CPU", flush=True)
-    # A step that passes may have skipped a part of its work.
-    notes = [line for line in output if re.match(r"(\S+: )?skipped[:,]", line)]
-    for line in output[-1:] if result.status == "skipped" else notes:
-        print(f"    | {line}", flush=True)
-
-
-def print_log(step: Step) -> None:
-    print(f"  FAILED  {step.name}: {step.log}")
-    for line in read_log(step)[0][-LOG_TAIL_LINES:]:
-        print(f"    | {line}")
-
-
-def run(steps: list[Step]) -> list[Result]:
-    """Runs the steps, and prints each result as it arrives. A step whose result is unknown has failed."""
+def run(steps: list[Step], on_result: Callable[[Step, Result], None]) -> list[Result]:
+    """Runs the steps, and passes on each result as it arrives. A step whose result is unknown has failed."""
+    if not steps:
+        return []
     write_graph(steps)
     for step in steps:
         step.log.parent.mkdir(parents=True, exist_ok=True)
         step.log.unlink(missing_ok=True)
+        step.pass_file.unlink(missing_ok=True)
     by_name = {step.name: step for step in steps}
     results = {step.name: Result(step.name, "FAILED") for step in steps}
     statuses = {"Passed": "ok", "Skipped": "skipped", "Not Run": "blocked"}
     command = ["ctest", "--test-dir", str(GRAPH), "--resource-spec-file", f"{ROOT / GRAPH}/pools.json",
-               f"-j{sum(POOL_SLOTS.values())}", "--timeout", "7200"]
+               f"-j{sum(POOL_SLOTS.values())}", "--timeout", str(max(step.limit_s for step in steps) + 7200)]
     with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
                           text=True) as ctest:
         assert ctest.stdout is not None
         for line in ctest.stdout:
             if found := re.search(r"Test +#\d+: (\S+) [.* ]*(\w.*?) +([\d.]+) sec$", line):
                 step = by_name[found[1]]
-                output, cpu_s = read_log(step)
-                results[step.name] = Result(step.name, statuses.get(found[2], "FAILED"), float(found[3]), cpu_s)
-                print_result(step, results[step.name], output)
+                results[step.name] = Result(step.name, statuses.get(found[2], "FAILED"), float(found[3]),
+                                            read_log(step)[1], time.monotonic())
+                on_result(step, results[step.name])
             elif line.startswith(("CMake Error", "Error:")):
                 print(line, end="", flush=True)
     return list(results.values())
-
-
-def print_sections(results: list[Result]) -> None:
-    """Steps overlap, so their elapsed times add up to more than the duration of the run."""
-    sections = collections.defaultdict(list)
-    for result in results:
-        sections[result.name.partition("/")[0]].append(result)
-    for name, parts in sorted(sections.items()):
-        elapsed_s, cpu_s = sum(part.elapsed_s for part in parts), sum(part.cpu_s for part in parts)
-        print(f"  {name:12}{len(parts):5} steps{elapsed_s:7.0f} s{cpu_s:7.0f} s of CPU")
