@@ -425,6 +425,7 @@ static int take_warning(const char *const *columns, void *arg)
     const size_t len = strlen(info->warnings);
     if (columns[0] != NULL)
         snprintf(info->warnings + len, sizeof info->warnings - len, "%s\n", columns[0]);
+    info->warnings[sizeof info->warnings - 2] = '\n'; /* A truncated line without its end would never be shown. */
     return 0;
 }
 
