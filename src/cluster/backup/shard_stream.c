@@ -9,9 +9,10 @@
 #include "cluster/backup/for_server.h"
 #include "cluster/transfer.h"
 
-#define MAGIC       "DCSHARD1"
-#define MAGIC_BYTES (sizeof MAGIC - 1)
-#define CHUNK_BYTES (4u << 20) /* A chunk of this size takes no further page. */
+#define MAGIC        "DCSHARD1"
+#define MAGIC_BYTES  (sizeof MAGIC - 1)
+#define HEADER_BYTES (MAGIC_BYTES + 2 * sizeof(uint64_t))
+#define CHUNK_BYTES  (4u << 20) /* A chunk of this size takes no further page. */
 
 enum { BEGIN = 1, PAGE, END, LAST };
 
@@ -232,7 +233,7 @@ static int take_chunk(cake__transfer_t *transfer)
     cake_shard_progress_t *progress = reading->progress;
     const uint8_t *bytes = reading->chunk.data;
     const size_t len = reading->chunk.len > sizeof(uint64_t) ? reading->chunk.len - sizeof(uint64_t) : 0;
-    if (len < MAGIC_BYTES || memcmp(bytes, MAGIC, MAGIC_BYTES) != 0 ||
+    if (len < HEADER_BYTES || memcmp(bytes, MAGIC, MAGIC_BYTES) != 0 ||
         cake__load_le(bytes + len, sizeof(uint64_t)) != cake__hash_bytes(bytes, len))
         return cake__outcome_say(&transfer->outcome, CAKE_ECORRUPT,
                                  "chunk %llu of the shards is damaged, or was written by a newer version",
@@ -269,7 +270,7 @@ int cake__backup_read_pages(cake_slice_t chunk, const char *keyspace, int (*fn)(
                             void *arg)
 {
     cake__reader_t reader = cake__reader(chunk.data, chunk.len);
-    (void)cake__get_bytes(&reader, MAGIC_BYTES + 2 * sizeof(uint64_t));
+    (void)cake__get_bytes(&reader, HEADER_BYTES);
     int err = reader.err;
     while (err == 0 && cake__reader_left(&reader) > sizeof(uint64_t)) {
         const section_t section = get_section(&reader);
