@@ -39,7 +39,7 @@ def find_peer() -> str:
                              f"Redis {OLDEST_PEER} or later")
         return os.path.abspath(program)
     # Debian's redis-tools installs redis-check-rdb without starting a service.
-    programs = map(shutil.which, ("valkey-server", "redis-server", "valkey-check-rdb", "redis-check-rdb"))
+    programs = (shutil.which(name) for name in ("valkey-server", "redis-server", "valkey-check-rdb", "redis-check-rdb"))
     return next((program for program in programs if program and is_usable(program)), "")
 
 
