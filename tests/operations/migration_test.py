@@ -44,6 +44,14 @@ class Redis(RedisServer, Client):
         return str(self.dir / "dump.rdb")
 
 
+@contextlib.contextmanager
+def paused(process: subprocess.Popen[bytes]) -> Iterator[None]:
+    process.send_signal(signal.SIGSTOP)
+    os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+    yield
+    process.send_signal(signal.SIGCONT)
+
+
 class Migration:
     def __init__(self, cluster: Cluster, process_flags: tuple[str, ...]) -> None:
         self.log = cluster.dir / "migration" / "log"
@@ -67,12 +75,8 @@ class Migration:
         self.expect("migration complete")
         assert self.process.wait(PATIENCE_S) == 0
 
-    @contextlib.contextmanager
-    def paused(self) -> Iterator[None]:
-        self.process.send_signal(signal.SIGSTOP)
-        os.waitid(os.P_PID, self.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
-        yield
-        self.process.send_signal(signal.SIGCONT)
+    def paused(self) -> contextlib.AbstractContextManager[None]:
+        return paused(self.process)
 
 
 @contextlib.contextmanager
@@ -542,6 +546,43 @@ def test_a_migration_survives_restarts(cluster: Cluster) -> None:
             assert migration.process.wait(PATIENCE_S) == 5 and client("DBSIZE") == 13
 
 
+def test_wait_and_failover_do_not_count_the_migration(cluster: Cluster) -> None:
+    _, client, target = start(cluster, "consistent")
+    with Redis(cluster, "source") as source, Redis(cluster, "replica") as replica:
+        write(source, "HSET hash f v")
+        has_field_ttls = source("HPEXPIREAT", "hash", LATER_MS, "FIELDS", 1, "f") == [1]
+        with migrating(cluster, source.url, target) as migration:
+            migration.expect("ready to switch")
+            assert not has_field_ttls or client("HPEXPIRETIME", "hash", "FIELDS", 1, "f") == [LATER_MS]
+            write(replica, f"REPLICAOF 127.0.0.1 {source.port}")
+            wait_for("the replica", lambda: source("INCR", "count") and source("WAIT", 1, 100) == 1
+                     and b"master_link_status:up" in replica("INFO", "replication"))
+            with paused(replica.process):
+                write(source, "SET unsafe x")
+                wait_for("the write", lambda: client("EXISTS", "unsafe"))
+                assert source("WAIT", 1, 1500) == 0  # The migration acknowledges twice a second.
+                write(source, "FAILOVER")
+            wait_for("the failover", lambda: replica("SET", "promoted", "x") == b"OK")
+            wait_for("the write", lambda: client("EXISTS", "promoted"))
+            migration.finish()
+        assert_equal(replica, client, 1)
+
+
+def test_a_shutdown_does_not_wait_for_the_migration(cluster: Cluster) -> None:
+    _, client, target = start(cluster, "consistent")
+    with Redis(cluster, "source", "--shutdown-timeout", "100000", "--min-replicas-to-write", "1") as source:
+        with migrating(cluster, source.url, target) as migration:
+            migration.expect("counts the migration for min-replicas-to-write")
+            migration.expect("ready to switch")
+            write(source, "CONFIG SET min-replicas-to-write 0", "SET last x")
+            assert source("CONFIG", "SET", "save", "100000 1") == b"OK"
+            source.stop()
+            source.start()
+            migration.expect("resumed the replication stream")
+            migration.finish()
+        assert client("GET", "last") == b"x"
+
+
 def start_redis_cluster(cluster: Cluster, stack: contextlib.ExitStack) -> list[Redis]:
     """Starts two primaries, and a replica of the first. The tags {b} and {a} belong to the first and the second."""
     buses = [free_port() for _ in range(3)]
@@ -609,6 +650,22 @@ def test_a_migration_follows_every_primary_of_a_cluster(cluster: Cluster) -> Non
             second.start()
         migration.expect(f"restarted with only 0 keys, so the {keys - replica('DBSIZE')} keys in Datacake were kept")
         assert migration.process.wait(PATIENCE_S) == 5 and client("DBSIZE") == keys
+
+
+def test_resharding_does_not_wait_for_the_migration(cluster: Cluster) -> None:
+    """Valkey rejects CLUSTER SETSLOT unless each replica that it counts acknowledges the command."""
+    _, _, target = start(cluster, "consistent")
+    with contextlib.ExitStack() as stack:
+        first, _, replica = start_redis_cluster(cluster, stack)
+        wait_for("the replica", lambda: first("CLUSTER", "REPLICAS", first("CLUSTER", "MYID")))
+        migration = stack.enter_context(migrating(cluster, first.url, target))
+        migration.expect("ready to switch")
+        replica.kill()
+        wait_for("one replica", lambda: b"connected_slaves:1" in first("INFO", "replication"))
+        for _ in "after a snapshot", "after a resumption":
+            with migration.paused():
+                write(first, "CLUSTER SETSLOT 0 STABLE", "CLIENT KILL TYPE replica")
+            migration.expect("resumed the replication stream")
 
 
 def test_a_sharded_database_is_migrated_exported_and_imported(cluster: Cluster) -> None:

@@ -296,9 +296,23 @@ static bool scan(migration_t *migration, source_t *source)
     return true;
 }
 
+/* No replica can keep the source from counting it for this setting. The link holds the source's reply to INFO. */
+static void check_min_replicas(migration_t *migration, const source_t *source)
+{
+    char text[500];
+    snprintf(
+        text, sizeof(text),
+        "the source %s counts the migration for min-replicas-to-write, and so accepts writes with one real replica "
+        "fewer; raise that setting by one until the migration ends",
+        source->address.name);
+    if (*info_field(source->link.reply, "min_slaves_good_slaves") != 0 && !migration->follower.uses_events)
+        warn(migration, text);
+}
+
 /* The source's time is read first, so the import clock is not later than the snapshot. */
 static bool download_from(migration_t *migration, source_t *source)
 {
+    check_min_replicas(migration, source);
     source->synced_ms = migration->follower.last_write_ms = monotonic_ms();
     if (!link_call(&source->link, WORDS(WORD("TIME"))))
         return false;
@@ -525,7 +539,8 @@ static bool follow(migration_t *migration)
 {
     follower_t *follower = &migration->follower;
     const uint64_t started_ms = monotonic_ms();
-    if (!verifier_step(&migration->verifier))
+    if ((!follower->uses_events && !sources_check_shutdown(&migration->sources)) ||
+        !verifier_step(&migration->verifier))
         return false;
     note_histories(migration);
     const bool needs_pass = follower->needs_full_check || follower->target->has_clock_lapsed;

@@ -20,13 +20,17 @@
 #define SILENCE_MS    60000u /* The source sends a PING every 10 seconds by default. */
 #define EOF_MARK      "$EOF:"
 
+#define SNAPSHOT_VERSION "9.0.0" /* Valkey sends hash field TTLs only to a replica of this version. */
+#define STREAM_VERSION   "7.2.0" /* CLUSTER SETSLOT does not wait for a replica of this version. */
+
 struct replica {
     const redis_address_t *address;
     int snapshot_file;
     int stream_file;
-    uint64_t first_offset;     /* The stream file begins at this replication offset. */
-    uint64_t reclaimed;        /* This many bytes at the start of the stream file have been freed. */
-    _Atomic uint64_t position; /* The caller has read the stream up to this replication offset. */
+    uint64_t first_offset;        /* The stream file begins at this replication offset. */
+    uint64_t reclaimed;           /* This many bytes at the start of the stream file have been freed. */
+    uint64_t position;            /* The caller has read the stream up to this replication offset. */
+    _Atomic uint64_t last_offset; /* This is the argument of replica_leave_at. */
     atomic_bool is_stopped;
     bool is_subscriber;
     bool has_thread;
@@ -92,17 +96,21 @@ static void replica_publish(replica_t *replica)
     pthread_mutex_unlock(&replica->lock);
 }
 
-/* The source shows the acknowledged offset in INFO, and closes the connection if acknowledgements stop. A
- * subscriber sends PING instead, so that a silent source is known to be down. */
+/* The source closes the connection if acknowledgements stop. With the true offset, WAIT would report a write as safe
+ * that no real replica has. A subscriber sends PING instead, so that a silent source is known to be down. */
 static bool replica_acknowledge(replica_t *replica)
 {
     if (!replica->is_streaming || monotonic_ms() - replica->acknowledged_ms < ACK_MS)
         return true;
     replica->acknowledged_ms = monotonic_ms();
-    link_queue(&replica->link, replica->is_subscriber
-                                   ? WORDS(WORD("PING"))
-                                   : WORDS(WORD("REPLCONF"), WORD("ACK"), NUMBER(replica->position)));
+    link_queue(&replica->link,
+               replica->is_subscriber ? WORDS(WORD("PING")) : WORDS(WORD("REPLCONF"), WORD("ACK"), WORD("0")));
     return link_flush(&replica->link);
+}
+
+static bool replica_has_left(const replica_t *replica)
+{
+    return replica->own.received >= replica->last_offset;
 }
 
 static bool replica_receive(replica_t *replica, char *data, size_t capacity, size_t *len)
@@ -111,6 +119,9 @@ static bool replica_receive(replica_t *replica, char *data, size_t capacity, siz
     do {
         if (replica->is_stopped)
             return problem_set(&replica->own.problem, PROBLEM_FATAL, "the replica has stopped");
+        if (replica_has_left(replica))
+            return problem_set(&replica->own.problem, PROBLEM_SOURCE_DOWN, "the source %s is shutting down",
+                               replica->address->name);
         if (monotonic_ms() > deadline_ms)
             return link_lost(&replica->link, strerror(ETIMEDOUT));
         if (!replica_acknowledge(replica) ||
@@ -153,9 +164,9 @@ static bool replica_unexpected_line(replica_t *replica)
         replica->address->name, QUOTED(WORD(replica->block)));
 }
 
-/* Leaves the reply to PSYNC in the block. A server that does not know an option of REPLCONF may reject it. Valkey sends
- * hash field TTLs only to a replica that announces version 9. */
-static bool replica_request_sync(replica_t *replica, cake_slice_t id, cake_slice_t offset)
+/* Leaves the reply to PSYNC in the block, and the reply to REPLCONF VERSION in the link. A server that does not know an
+ * option of REPLCONF may reject it. */
+static bool replica_request_sync(replica_t *replica, const char *version, cake_slice_t id, cake_slice_t offset)
 {
     redis_link_t *link = &replica->link;
     replica->is_streaming = false;
@@ -163,7 +174,7 @@ static bool replica_request_sync(replica_t *replica, cake_slice_t id, cake_slice
         return false;
     link_queue(link, WORDS(WORD("PING")));
     link_queue(link, WORDS(WORD("REPLCONF"), WORD("capa"), WORD("eof"), WORD("capa"), WORD("psync2")));
-    link_queue(link, WORDS(WORD("REPLCONF"), WORD("version"), WORD("9.0.0")));
+    link_queue(link, WORDS(WORD("REPLCONF"), WORD("version"), WORD(version)));
     for (int i = 0; i < 3; i++)
         if (!link_next(link))
             return false;
@@ -200,19 +211,30 @@ static bool snapshot_receive_until_mark(replica_t *replica)
     }
 }
 
+/* The source has chosen the format of the snapshot when it replies to PSYNC. From then on, it disconnects a replica
+ * whose command has a reply. The option GETACK does nothing on a primary, but suppresses that reply. */
+static bool replica_lower_version(replica_t *replica)
+{
+    redis_link_t *link = &replica->link;
+    if (link->reply->type == REDIS_REPLY_ERROR)
+        return true;
+    link_queue(link, WORDS(WORD("REPLCONF"), WORD("version"), WORD(STREAM_VERSION), WORD("GETACK"), WORD("*")));
+    return link_flush(link);
+}
+
 static bool replica_download(replica_t *replica)
 {
     static const char reply[] = "+FULLRESYNC ";
     const char *line = replica->block, *id = line + strlen(reply);
     uint64_t length = 0;
-    if (!replica_request_sync(replica, WORD("?"), WORD("-1")))
+    if (!replica_request_sync(replica, SNAPSHOT_VERSION, WORD("?"), WORD("-1")))
         return false;
     if (strncmp(line, reply, strlen(reply)) != 0 || strlen(id) <= REPLICATION_ID_BYTES ||
         parse_number(id + REPLICATION_ID_BYTES + 1, 0, INT64_MAX, &replica->first_offset) != 0)
         return replica_unexpected_line(replica);
     memcpy(replica->own.id, id, REPLICATION_ID_BYTES);
     replica->position = replica->own.received = replica->first_offset;
-    if (!replica_receive_line(replica))
+    if (!replica_lower_version(replica) || !replica_receive_line(replica))
         return false;
     if (strncmp(line, EOF_MARK, strlen(EOF_MARK)) == 0)
         return snapshot_receive_until_mark(replica);
@@ -244,7 +266,7 @@ static bool replica_resume(replica_t *replica)
 {
     static const char reply[] = "+CONTINUE";
     const char *line = replica->block;
-    if (!replica_request_sync(replica, WORD(replica->own.id), NUMBER(replica->own.received + 1)))
+    if (!replica_request_sync(replica, STREAM_VERSION, WORD(replica->own.id), NUMBER(replica->own.received + 1)))
         return false;
     if (strncmp(line, "+FULLRESYNC", strlen("+FULLRESYNC")) == 0)
         return problem_set(&replica->own.problem, PROBLEM_NEW_HISTORY,
@@ -266,8 +288,9 @@ static void *replica_run(void *arg)
         problem_set(&replica->own.problem, PROBLEM_NEW_HISTORY,
                     "lost the subscription to the source %s, so keyspace events are missing", replica->address->name);
     while (replica->own.problem.kind == PROBLEM_SOURCE_DOWN && !replica->is_stopped) {
+        link_close(&replica->link);
         replica_publish(replica);
-        if (replica_resume(replica))
+        if (!replica_has_left(replica) && replica_resume(replica))
             replica_stream(replica);
         else
             poll(NULL, 0, RETRY_MS);
@@ -287,6 +310,7 @@ static bool replica_create(const redis_address_t *address, problem_t *problem, r
         return false;
     }
     replica->address = address;
+    replica->last_offset = REPLICA_STAYS;
     replica->snapshot_file = replica->stream_file = -1;
     pthread_mutex_init(&replica->lock, NULL);
     pthread_cond_init(&replica->changed, NULL);
@@ -372,6 +396,11 @@ void replica_drop_snapshot(replica_t *replica)
     if (replica->snapshot_file >= 0)
         close(replica->snapshot_file);
     replica->snapshot_file = -1;
+}
+
+void replica_leave_at(replica_t *replica, uint64_t offset)
+{
+    replica->last_offset = offset;
 }
 
 uint64_t replica_position(const replica_t *replica)

@@ -2,11 +2,18 @@
  *
  *   replica:  AUTH, REPLCONF, PSYNC ? -1
  *   source:   +FULLRESYNC ID OFFSET, an RDB snapshot, and then every write as a command
- *   replica:  REPLCONF ACK OFFSET, twice a second
+ *   replica:  REPLCONF ACK 0, twice a second
  *
  * Redis disconnects a replica that reads slowly. The snapshot and the stream therefore go into temporary files as fast
  * as they arrive, and are applied from there. A thread receives the stream. If the connection breaks, the thread
  * reconnects and asks for the rest of the stream (a partial resynchronization).
+ *
+ * This replica can never replace its source, so the source must neither rely on it nor wait for it:
+ *
+ *   - WAIT counts, and FAILOVER promotes, a replica that has acknowledged an offset. This replica acknowledges only 0.
+ *   - Valkey's CLUSTER SETSLOT waits for all replicas of version 8 or later. This replica claims such a version only
+ *     until the source has begun the snapshot.
+ *   - SHUTDOWN waits until all replicas have acknowledged the last write. This replica disconnects (replica_leave_at).
  *
  * If the source forbids replication, a replica can subscribe to keyspace events instead. Its stream then consists of
  * the messages of that subscription and cannot be resumed, and the caller writes the snapshot. */
@@ -16,6 +23,7 @@
 #include "redis_client/link.h"
 
 #define REPLICATION_ID_BYTES 40u
+#define REPLICA_STAYS        UINT64_MAX
 
 typedef struct replica replica_t;
 
@@ -43,6 +51,10 @@ void replica_close(replica_t *replica);
 /* Returns the file of the snapshot. The file is open until replica_drop_snapshot. */
 int replica_snapshot(const replica_t *replica);
 void replica_drop_snapshot(replica_t *replica);
+
+/* Closes the connection when the stream has arrived up to `offset`. The stream then has a PROBLEM_SOURCE_DOWN, and
+ * resumes only after a call with REPLICA_STAYS. */
+void replica_leave_at(replica_t *replica, uint64_t offset);
 
 /* Returns the replication offset up to which replica_read has returned the stream. */
 uint64_t replica_position(const replica_t *replica);

@@ -7,6 +7,7 @@
 #include <stdlib.h>
 
 #define STABLE_MS         2000u
+#define SHUTDOWN_POLL_MS  500u
 #define FINISH_RESHARDING "wait until resharding has finished, or run \"redis-cli --cluster fix\""
 
 static bool reject_sentinel(const redis_link_t *link)
@@ -188,6 +189,24 @@ bool sources_open(sources_t *sources)
         if (sources->layout->nodes[i].has_slots)
             sources->all[sources->count++].address = node_address(sources, &sources->layout->nodes[i]);
     return connect_all(sources) && (!is_cluster || layout_require_stable(sources));
+}
+
+/* The stream stays open until the last write, so that it can resume after a restart. An operator can also abort the
+ * shutdown. */
+bool sources_check_shutdown(sources_t *sources)
+{
+    if (monotonic_ms() - sources->asked_ms < SHUTDOWN_POLL_MS)
+        return true;
+    for (source_t *source = sources->all; source < sources->all + sources->count; source++) {
+        if (!link_call(&source->link, WORDS(WORD("INFO"))))
+            return false;
+        const redisReply *info = source->link.reply;
+        replica_leave_at(source->replica, *info_field(info, "shutdown_in_milliseconds") == 0
+                                              ? REPLICA_STAYS
+                                              : strtoull(info_field(info, "master_repl_offset"), NULL, 10));
+    }
+    sources->asked_ms = monotonic_ms();
+    return true;
 }
 
 /* A primary that has failed may never return, so another node has to report the failover. */

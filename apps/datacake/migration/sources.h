@@ -32,6 +32,7 @@ typedef struct sources {
     layout_t *layout;           /* This is NULL unless the servers are the primaries of a cluster. */
     layout_t *view;             /* The latest reply to CLUSTER NODES is parsed into this struct. */
     uint64_t unstable_until_ms; /* The layout has changed recently, so no copy begins before this monotonic time. */
+    uint64_t asked_ms;          /* sources_check_shutdown has last asked the servers at this monotonic time. */
 } sources_t;
 
 /* Closes all streams, finds the servers and connects to them. Each link then holds the server's reply to INFO. Call
@@ -41,6 +42,10 @@ void sources_free(sources_t *sources);
 
 /* Connects to the same servers again, and keeps their streams. */
 bool sources_reconnect(sources_t *sources);
+
+/* Closes the stream of a server that is shutting down, which would otherwise block its writes and wait for the
+ * migration. Call this function often; it asks the servers twice a second. */
+bool sources_check_shutdown(sources_t *sources);
 
 /* Checks that every primary still reports the layout that sources_open has found. */
 bool sources_check_layout(sources_t *sources);
