@@ -1,14 +1,9 @@
-/* hunt FROM COUNT: runs seeds until one fails, and prints the number of seeds, their CPU time, and what failed. Most
- * seeds use `shapes`, for cases that are rare with the default options. run.sh builds this program with a mutant. A
- * crash counts as caught, too, and so does a seed that does not end.
+/* hunt FROM COUNT [NAME FILE [SECONDS]]: runs seeds until one fails, and prints their number, their CPU time, and what
+ * failed. run.sh builds this program with a mutant, whose NAME and FILE select the options of the seeds (`aims`).
+ * A crash counts as caught, too, and so does a seed that does not end. The search ends after SECONDS of CPU time.
  *
  * hunt explore STATES: explores every interleaving of a small case instead, and prints after how many states something
- * failed.
- *
- * hunt FROM COUNT consistent: runs the seeds of `datacake sim --workload consistent --faults all,alloc` instead.
- * hunt FROM COUNT merging: runs the seeds of `datacake sim --workload merging` instead.
- * hunt FROM COUNT sharded-store: runs those of `datacake sim --workload sharded-store --faults all,alloc`.
- * hunt FROM COUNT WORKLOAD SECONDS: also gives up after that much CPU time. */
+ * failed. */
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -23,52 +18,128 @@
 
 static uint64_t seeds, running_seed;
 
-/* The options of a seed, chosen by its number; a row of zeros has the defaults. */
-static const struct {
-    uint32_t nodes, writes, keys, keyspaces, faults;
-    cake_sim_storage_t storage;
-} shapes[] = {
-    /* repairs */
-    {.faults = CAKE_SIM_FORGET | CAKE_SIM_CRASH | CAKE_SIM_PARTITION | CAKE_SIM_LOSS},
-    {0},
-    /* nodes that join while others are down */
-    {.nodes = 3, .writes = 300, .faults = CAKE_SIM_DELAY | CAKE_SIM_PARTITION | CAKE_SIM_CRASH | CAKE_SIM_JOIN},
-    /* many keyspaces with few keys, so that tombstones can soon be dropped */
-    {.nodes = 3,
-     .writes = 200,
-     .keys = 4,
-     .keyspaces = 16,
-     .faults = CAKE_SIM_DELAY | CAKE_SIM_PARTITION | CAKE_SIM_CRASH | CAKE_SIM_LANE},
-    /* nodes that are replaced, some of them while they are paused */
-    {.faults = CAKE_SIM_DISK_LOSS | CAKE_SIM_PAUSE | CAKE_SIM_DELAY},
-    /* nothing is lost for good: then a model says exactly what may be there (sim/workloads/kinds.h) */
-    {.nodes = 3, .faults = CAKE_SIM_DELAY | CAKE_SIM_PARTITION | CAKE_SIM_CRASH | CAKE_SIM_CLOCK},
-    {.storage = CAKE_SIM_STORAGE_SQLITE},
-    /* who counts, and who finds whom */
-    {.faults = CAKE_SIM_SCENES | CAKE_SIM_CRASH | CAKE_SIM_PARTITION | CAKE_SIM_DISK_LOSS | CAKE_SIM_FORGET |
-               CAKE_SIM_SEEDS | CAKE_SIM_DUPLICATE_ID},
-    /* what takes long, or is wrong everywhere */
-    {.faults = CAKE_SIM_SCENES | CAKE_SIM_CRASH | CAKE_SIM_PARTITION | CAKE_SIM_CLOCK | CAKE_SIM_SEEDS | CAKE_SIM_LONG |
-               CAKE_SIM_LINE | CAKE_SIM_KEYSPACES},
-    /* one thing alone */
-    {.nodes = 5, .faults = CAKE_SIM_SCENES | CAKE_SIM_DISK_LOSS},
-    {.nodes = 5, .faults = CAKE_SIM_SCENES | CAKE_SIM_DISK_LOSS | CAKE_SIM_KEYSPACES | CAKE_SIM_ROWS},
-    {.nodes = 5, .faults = CAKE_SIM_SCENES | CAKE_SIM_CLOCK | CAKE_SIM_CRASH},
-    {.nodes = 5, .faults = CAKE_SIM_SCENES | CAKE_SIM_FORGET | CAKE_SIM_PAUSE},
-    {.nodes = 8, .faults = CAKE_SIM_SCENES | CAKE_SIM_LINE},
-    {.nodes = 3,
-     .writes = 200,
-     .keys = 4,
-     .keyspaces = 16,
-     .storage = CAKE_SIM_STORAGE_MEMORY,
-     .faults = CAKE_SIM_DELAY | CAKE_SIM_PARTITION | CAKE_SIM_CRASH | CAKE_SIM_LANE},
-    /* new nodes that outvote the only one that has all data, and take long to receive it */
-    {.nodes = 1,
-     .writes = 1000,
-     .keys = 400,
-     .keyspaces = 4,
-     .faults = CAKE_SIM_DELAY | CAKE_SIM_PARTITION | CAKE_SIM_CRASH | CAKE_SIM_SLOW | CAKE_SIM_JOIN},
+/* ---- Shapes: options that make rare cases likely, or runs cheap ---- */
+
+#define SHAPES_MAX  24
+#define BUSY_NET    (CAKE_SIM_DELAY | CAKE_SIM_PARTITION | CAKE_SIM_CRASH)
+#define ALL_FAULTS  (CAKE_SIM_ALL | CAKE_SIM_ALLOC)
+#define NO_SCENES   (CAKE_SIM_ALL & ~CAKE_SIM_SCENES)
+#define FORCE(bits) .faults = (bits), .force_faults = true
+#define SMALL       .nodes = 3, .seconds = 20, .no_registers = true /* Such a run costs a quarter of a default run. */
+#define GROUPS      .seconds = 30, .storage = CAKE_SIM_STORAGE_MEMORY
+
+typedef struct {
+    cake_sim_options_t options;
+    const cake_sim_workload_t *(*workload)(void); /* NULL selects the workload of the store. */
+} shape_t;
+
+static const shape_t defaults = {{0}};
+static const shape_t small = {{SMALL, .faults = NO_SCENES, .storage = CAKE_SIM_STORAGE_MEMORY}};
+static const shape_t disk_errors = {{SMALL, FORCE(CAKE_SIM_DISK_ERROR)}};
+static const shape_t resets = {{SMALL, FORCE(CAKE_SIM_RESET | CAKE_SIM_CONNECT | CAKE_SIM_DELAY | CAKE_SIM_CRASH)}};
+static const shape_t restarts = {{SMALL, .keyspaces = 1, FORCE(CAKE_SIM_CRASH | CAKE_SIM_STOP | CAKE_SIM_PARTITION)}};
+static const shape_t sqlite = {
+    {SMALL, FORCE(CAKE_SIM_DISK_ERROR | CAKE_SIM_CRASH), .storage = CAKE_SIM_STORAGE_SQLITE}};
+/* Writes to the same key often meet in one batch. */
+static const shape_t hot_keys = {{SMALL, .keys = 2, .keyspaces = 1, FORCE(CAKE_SIM_LANE | CAKE_SIM_DELAY)}};
+static const shape_t repairs = {{FORCE(CAKE_SIM_FORGET | CAKE_SIM_CRASH | CAKE_SIM_PARTITION | CAKE_SIM_LOSS)}};
+/* Nodes join while others are down. */
+static const shape_t joins = {{.nodes = 3, .writes = 300, FORCE(BUSY_NET | CAKE_SIM_JOIN)}};
+/* New nodes outvote the only one that has all data, and take long to receive it. */
+static const shape_t slow_joins = {{.nodes = 1,
+                                    .writes = 1000,
+                                    .keys = 400,
+                                    .keyspaces = 4,
+                                    .seconds = 20,
+                                    FORCE(BUSY_NET | CAKE_SIM_SLOW | CAKE_SIM_JOIN)}};
+/* Many keyspaces have few keys, so that tombstones can soon be dropped. */
+static const shape_t purges = {
+    {.nodes = 3, .writes = 200, .keys = 4, .keyspaces = 16, FORCE(BUSY_NET | CAKE_SIM_LANE)}};
+/* Nodes are replaced, some of them while they are paused. */
+static const shape_t replacements = {{FORCE(CAKE_SIM_DISK_LOSS | CAKE_SIM_PAUSE | CAKE_SIM_DELAY)}};
+/* Nothing is lost for good, so a model says exactly what a read may return (sim/workloads/kinds.h). */
+static const shape_t clocks = {{.nodes = 3, FORCE(BUSY_NET | CAKE_SIM_CLOCK)}};
+
+/* These shapes stage large events, one after the other (sim/workloads/scenes.h). */
+#define SCENES(bits) .no_registers = true, FORCE(CAKE_SIM_SCENES | (bits))
+static const shape_t few_seeds = {{SCENES(CAKE_SIM_CRASH | CAKE_SIM_PARTITION | CAKE_SIM_DISK_LOSS | CAKE_SIM_FORGET |
+                                          CAKE_SIM_SEEDS | CAKE_SIM_DUPLICATE_ID)}};
+static const shape_t long_cuts = {
+    {.nodes = 5, SCENES(CAKE_SIM_CRASH | CAKE_SIM_PARTITION | CAKE_SIM_SEEDS | CAKE_SIM_LONG)}};
+static const shape_t lost_disks = {{.nodes = 5, SCENES(CAKE_SIM_DISK_LOSS)}};
+static const shape_t many_keyspaces = {{.nodes = 3, SCENES(CAKE_SIM_DISK_LOSS | CAKE_SIM_KEYSPACES | CAKE_SIM_ROWS)}};
+static const shape_t wrong_time = {{.nodes = 3, SCENES(CAKE_SIM_CLOCK | CAKE_SIM_CRASH | CAKE_SIM_PARTITION)}};
+static const shape_t absences = {{.nodes = 5, SCENES(CAKE_SIM_FORGET | CAKE_SIM_PAUSE)}};
+static const shape_t slow_line = {{.nodes = 8, SCENES(CAKE_SIM_LINE)}};
+
+static const shape_t merging = {{SMALL, .faults = NO_SCENES}, cake_sim_merging_workload};
+static const shape_t merging_splits = {{SMALL, FORCE(BUSY_NET | CAKE_SIM_LANE)}, cake_sim_merging_workload};
+/* Few operations have an unknown outcome, so the model permits few results. */
+static const shape_t merging_calm = {{SMALL, FORCE(CAKE_SIM_DELAY | CAKE_SIM_LANE)}, cake_sim_merging_workload};
+static const shape_t consistent = {{GROUPS, .faults = ALL_FAULTS}, cake_sim_consistent_workload};
+static const shape_t sharded = {{GROUPS, .faults = ALL_FAULTS}, cake_sim_sharded_workload};
+static const shape_t operations = {{GROUPS, .faults = ALL_FAULTS}, cake_sim_operator_workload};
+static const shape_t sharded_store = {{.seconds = 30, .faults = ALL_FAULTS}, cake_sim_sharded_store_workload};
+static const shape_t catastrophe = {{.faults = CAKE_SIM_CATASTROPHE}, cake_sim_sharded_workload};
+static const shape_t store_catastrophe = {{.faults = CAKE_SIM_CATASTROPHE}, cake_sim_sharded_store_workload};
+
+#define MERGING &merging_splits, &merging_calm, &merging
+
+/* The first row whose prefix begins the name or the file of a mutant applies. Seeds use its shapes in turn. */
+static const struct aim {
+    const char *prefix;
+    const shape_t *shapes[SHAPES_MAX];
+} aims[] = {
+    {"consistent-", {&consistent}},
+    {"group-", {&consistent}},
+    {"sharded-", {&sharded}},
+    {"operator-", {&operations}},
+    {"keyspaces-", {&sharded_store}},
+    {"catastrophe-store-", {&store_catastrophe}},
+    {"catastrophe-", {&catastrophe}},
+    {"merging-", {MERGING}},
+    {"deadline-", {MERGING}},
+    {"extension-", {MERGING}},
+    {"lease-", {MERGING}},
+    {"src/types/", {MERGING}},
+    {"src/resp/", {MERGING}},
+    {"src/sqlite/", {&sqlite}},
+    {"src/rpc/", {&resets, &small}},
+    {"src/store/watching/", {&restarts}},
+    {"src/store/documents/stamps.c", {&wrong_time, &clocks}},
+    {"src/store/replicas/", {&lost_disks, &absences, &long_cuts, &few_seeds, &joins, &slow_joins, &slow_line}},
+    {"src/store/writing/", {&hot_keys, &disk_errors, &lost_disks, &defaults}},
+    {"src/store/sending/origin.c", {&resets}},
+    {"src/store/sending/", {&disk_errors, &slow_joins, &small, &repairs, &replacements}},
+    {"src/store/documents/lane.c", {&disk_errors, &small, &wrong_time}},
+    {"hlc-", {&wrong_time, &clocks}},
+    {"",
+     {&disk_errors, &small, &wrong_time, &purges, &defaults, &resets, &joins, &many_keyspaces, &repairs, &lost_disks,
+      &clocks, &replacements, &few_seeds, &absences, &slow_joins}},
 };
+
+static bool begins_with(const char *text, const char *prefix)
+{
+    return strncmp(text, prefix, strlen(prefix)) == 0;
+}
+
+/* The options depend only on the mutant and the seed, so run.sh can repeat a single seed with the correct code. */
+static cake_sim_options_t options_of(const char *name, const char *file, uint64_t seed)
+{
+    const struct aim *aim = aims;
+    size_t count = 1;
+    while (!begins_with(name, aim->prefix) && !begins_with(file, aim->prefix))
+        aim++;
+    while (count < SHAPES_MAX && aim->shapes[count] != NULL)
+        count++;
+    const shape_t *shape = aim->shapes[(seed - 1) % count];
+    cake_sim_options_t options = shape->options;
+    options.size = sizeof options;
+    options.workload = shape->workload != NULL ? shape->workload() : NULL;
+    return options;
+}
+
+/* ---- Running seeds ---- */
 
 /* Prints the line that run.sh reads, and exits. `violation` begins with the name of a checker; NULL means that no seed
  * has failed. Signal handlers call this function, so it avoids the buffer of stdout. */
@@ -124,42 +195,11 @@ int main(int argc, char **argv)
         signal(signals[i], on_signal);
     if (argc > 2 && strcmp(argv[1], "explore") == 0)
         return explore(strtoull(argv[2], NULL, 10));
-    if (argc > 4 && limit_cpu_time(strtol(argv[4], NULL, 10)) != 0)
+    if (argc > 5 && limit_cpu_time(strtol(argv[5], NULL, 10)) != 0)
         return 2;
-    const char *workload = argc > 3 ? argv[3] : "";
     for (uint64_t seed = from; seed < from + count; seed++) {
-        cake_sim_options_t options = CAKE_SIM_OPTIONS_INIT;
+        const cake_sim_options_t options = options_of(argc > 3 ? argv[3] : "", argc > 4 ? argv[4] : "", seed);
         cake_sim_result_t result;
-        size_t shape = seed % (sizeof shapes / sizeof shapes[0]);
-        options.nodes = shapes[shape].nodes;
-        options.writes = shapes[shape].writes;
-        options.keys = shapes[shape].keys;
-        options.keyspaces = shapes[shape].keyspaces;
-        options.faults = shapes[shape].faults;
-        options.force_faults = shapes[shape].faults != 0;
-        options.storage = shapes[shape].storage;
-        const bool is_operator = strcmp(workload, "operator") == 0, is_sharded = strcmp(workload, "sharded") == 0;
-        if (is_operator || is_sharded || strcmp(workload, "consistent") == 0)
-            options = (cake_sim_options_t){.size = sizeof options,
-                                           .workload = is_operator  ? cake_sim_operator_workload()
-                                                       : is_sharded ? cake_sim_sharded_workload()
-                                                                    : cake_sim_consistent_workload(),
-                                           .seconds = 30,
-                                           .faults = CAKE_SIM_ALL | CAKE_SIM_ALLOC,
-                                           .storage = CAKE_SIM_STORAGE_MEMORY};
-        if (strcmp(workload, "merging") == 0)
-            options = (cake_sim_options_t){.size = sizeof options, .workload = cake_sim_merging_workload()};
-        if (strcmp(workload, "sharded-store") == 0)
-            options = (cake_sim_options_t){.size = sizeof options,
-                                           .workload = cake_sim_sharded_store_workload(),
-                                           .seconds = 30,
-                                           .faults = CAKE_SIM_ALL | CAKE_SIM_ALLOC};
-        if (strcmp(workload, "catastrophe") == 0 || strcmp(workload, "catastrophe-store") == 0)
-            options =
-                (cake_sim_options_t){.size = sizeof options,
-                                     .workload = strchr(workload, '-') == NULL ? cake_sim_sharded_workload()
-                                                                               : cake_sim_sharded_store_workload(),
-                                     .faults = CAKE_SIM_CATASTROPHE};
         const struct itimerval limit = {.it_value.tv_sec = SEED_SECONDS_MAX};
         setitimer(ITIMER_PROF, &limit, NULL);
         seeds++;

@@ -3,9 +3,7 @@
 # Puts each bug of `list` into a copy of its file, and builds programs of BUILD (build/gcc) with that copy: nothing else is
 # compiled. Counts how many seeds the simulator needs to find the bug. If 150 do not, this tries the test that `list` names,
 # or else that of the file (NAME_test.c), and for the set the explorer. If they do not either, it goes on with seeds.
-# Names that begin with consistent- or group- get seeds of the consistent workload, and
-# merging-, sharded- or operator- those of the workload with that name. Those with keyspaces- get seeds of sharded-store.
-# Those with catastrophe- get catastrophes in sharded, and those with catastrophe-store- get them in sharded-store.
+# The name and the file of a bug select the workload and the options of its seeds: see `aims` in hunt.c.
 #   -t   only the tests that `list` names, as CI does. Of the other bugs it checks that they can still be put in.
 #        If DATACAKE_MUTANTS is a list of names, only the tests of those mutants run.
 #   -s   only the bugs that name no test, and only with the simulator, for at most CPU_SECONDS each (60 by default).
@@ -59,18 +57,13 @@ export -f compile link
 
 # ---- who finds it: each sets `by`, and the simulator `count`, `cpu` and `seed` ----
 
-by_simulator() { # NAME SEEDS
-    local said workload=store
-    [[ $1 = consistent-* || $1 = group-* ]] && workload=consistent
-    [[ $1 = merging-* || $1 = sharded-* || $1 = operator-* ]] && workload=${1%%-*}
-    [[ $1 = keyspaces-* ]] && workload=sharded-store
-    [[ $1 = catastrophe-* ]] && workload=catastrophe
-    [[ $1 = catastrophe-store-* ]] && workload=catastrophe-store
-    said=$("$1/mutants-hunt" "$from" "$2" "$workload" "${cpu_seconds:-6000}" 2>/dev/null)
+by_simulator() { # NAME FILE SEEDS
+    local said
+    said=$("$1/mutants-hunt" "$from" "$3" "$1" "$2" "${cpu_seconds:-6000}" 2>/dev/null)
     echo "$1: $said" >&2
     [[ $said =~ ^caught\ after\ ([0-9]+)\ seeds\ and\ ([0-9.]+)\ s:\ seed\ ([0-9]+),\ ([^,:]*) ]] || return
     count=${BASH_REMATCH[1]} cpu=${BASH_REMATCH[2]} seed=${BASH_REMATCH[3]} by=${BASH_REMATCH[4]}
-    "$build/bin/mutants-hunt" "$seed" 1 "$workload" >/dev/null 2>&1 || by="NOT CAUGHT: seed $seed fails without it, too"
+    "$build/bin/mutants-hunt" "$seed" 1 "$1" "$2" >/dev/null 2>&1 || by="NOT CAUGHT: seed $seed fails without it, too"
 }
 
 by_test() { # NAME FILE PROGRAM [SETTING]
@@ -96,12 +89,12 @@ hunt() { # NAME FILE CHANGE TEXT PROGRAM SETTING
     elif [ -n "$tests_only" ] || [[ $2 = */model/* ]]; then
         by_test "$1" "$2" "$5" "$6"
     elif [ -n "$seeds_only" ]; then
-        link "$1" "$2" mutants-hunt && by_simulator "$1" "$seeds"
+        link "$1" "$2" mutants-hunt && by_simulator "$1" "$2" "$seeds"
     else
-        link "$1" "$2" mutants-hunt && by_simulator "$1" "$few"
+        link "$1" "$2" mutants-hunt && by_simulator "$1" "$2" "$few"
         [ -z "$by" ] && [ -n "$5" ] && by_test "$1" "$2" "$5" "$6"
         [ -z "$count" ] && [[ $2 = src/crdt/* ]] && by_explorer "$1"
-        [ -z "$by" ] && by_simulator "$1" "$seeds"
+        [ -z "$by" ] && by_simulator "$1" "$2" "$seeds"
     fi
     rm -r "${1:?}"
     if [ -n "$seeds_only" ]; then
