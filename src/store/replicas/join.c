@@ -55,6 +55,9 @@ static void on_joined(cake__task_t *task, int err)
     store->joining->is_declaring = false;
     if (err != 0)
         return; /* the timer tries again */
+    /* This call may send messages. If the first node of a cluster had joined by then, it would report that it is alone,
+     * because it has no base yet. */
+    cake__registry_join(store);
     store->is_joined = true;
     store->joining->step = CAKE__JOIN_SETTLES;
     __atomic_store_n(&store->lacks_data, false, __ATOMIC_RELAXED);
@@ -65,7 +68,6 @@ static void on_joined(cake__task_t *task, int err)
             cake__orswot_set_joined(keyspace->set, true);
     }
     store->router->on_disk_changed(store);
-    cake__registry_join(store);
     if (!store->is_alone && !store->settling->has_base)
         cake__settle_found(store);
     cake__log(store->log, CAKE_LOG_INFO, "joined the cluster with %zu keyspaces", store->documents->keyspaces.count);
@@ -238,12 +240,22 @@ static void listen_for_survivors(cake_store_t *store)
 
 /* ---- the steps ----------------------------------------------------------------------------------------------------*/
 
+/* The wait for a settled replica begins when this node first finds an unsettled one, however late that is. The first
+ * node of a cluster is unsettled for a moment, and a node that did not wait for it would get no base. */
+static bool has_patience(cake_store_t *store)
+{
+    cake__joining_t *joining = store->joining;
+    if (joining->patience_ns == 0)
+        joining->patience_ns = cake__deadline_ns(store->env, store->options.join_timeout_ms / JOIN_PATIENCE_PARTS);
+    return cake__now_ns(store->env) < cake__min_u64(joining->patience_ns, joining->deadline_ns);
+}
+
 static void look(cake_store_t *store)
 {
     cake__peer_t *peer = find_joined_peer(store);
     if (peer == NULL)
         return;
-    if (!is_complete(peer) && !peer->is_alone && cake__now_ns(store->env) < store->joining->patience_ns) {
+    if (!is_complete(peer) && !peer->is_alone && has_patience(store)) {
         cake__registry_compare(peer); /* they may settle soon, or another one may answer */
         return;
     }
@@ -490,7 +502,6 @@ void cake__join_start(cake_store_t *store)
 {
     store->joining->timer = CAKE_TIMER_INIT(on_join_timer, store);
     store->joining->deadline_ns = cake__deadline_ns(store->env, store->options.join_timeout_ms);
-    store->joining->patience_ns = cake__deadline_ns(store->env, store->options.join_timeout_ms / JOIN_PATIENCE_PARTS);
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     store->joining->was_replica |= !store->is_alone && CAKE_CONTAINER_OF(link, cake__peer_t, link)->is_replica;
     if (store->is_joined)

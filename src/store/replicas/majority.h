@@ -46,13 +46,19 @@ static inline void cake__transition_count(cake__transition_t *transition, uint32
 
 /* Others may have counted any set between the two registries, and made quorums of it. This node has caught up with more
  * than half of each such set: of the worst one, which has everybody who was forgotten, the old disks, and of the added
- * ones only those with whom it has not caught up. Or it has caught up with every replica that there is. */
-static inline bool cake__transition_is_open(const cake__transition_t *transition)
+ * ones only those with whom it has not caught up. */
+static inline bool cake__transition_has_majority(const cake__transition_t *transition)
 {
     uint32_t others = transition->added - transition->added_caught + transition->changed + transition->dropped;
+    return 2 * transition->kept_caught > transition->kept + others;
+}
+
+/* This node has caught up with such a majority, or with every replica that there is. */
+static inline bool cake__transition_is_open(const cake__transition_t *transition)
+{
     bool is_all = transition->kept == transition->kept_caught && transition->added == transition->added_caught &&
                   transition->changed == transition->changed_caught;
-    return is_all || 2 * transition->kept_caught > transition->kept + others;
+    return is_all || cake__transition_has_majority(transition);
 }
 
 #endif

@@ -43,10 +43,21 @@ uint32_t cake__settle_told(const cake_store_t *store)
     const cake__settling_t *settling = store->settling;
     if (!cake__version_understands(&store->node->version, CAKE__FEATURE_SETTLES))
         return store->settling->registry;
+    if (!store->is_joined && settling->is_claimed && settling->own_stored == settling->own_length)
+        return settling->stored_registry ^ BEHIND_MASK; /* See is_newcomer. */
     bool is_settled = settling->is_settled[CAKE__EVERYWHERE] && settling->is_settled[CAKE__HERE];
     if (is_settled || !store->is_joined || store->is_alone)
         return settling->stored_registry;
     return settling->stored_registry ^ (settling->is_settled[CAKE__EVERYWHERE] ? APART_MASK : BEHIND_MASK);
+}
+
+/* Returns whether the peer has not joined yet, but has stored a length of its own. Such a disk has acknowledged nothing
+ * at a quorum, whereas a disk that still has the length of a lost one lacks what was acknowledged under that length.
+ * Versions up to 0.5.0 never report that they are behind before they join, so they are never taken for newcomers. */
+static bool is_newcomer(const cake__peer_t *peer)
+{
+    return !peer->is_joined && cake__registry_is_known(peer) &&
+           cake__settle_standing(peer->store, peer->registry) == CAKE__IS_BEHIND;
 }
 
 /* ---- scopes -------------------------------------------------------------------------------------------------------*/
@@ -298,24 +309,33 @@ static void catch_up(cake__peer_t *peer)
 /* This node has what it acknowledged itself, also if it was away for long. So a majority that was off as a whole needs
  * nobody else.
  *
- * A replica that has lost its disk keeps its old length until it joins: what it has now is not what it had. One of
- * version 0.1.0 keeps it for good; while that is outside, it is passed over, as that version does. */
+ * A replica that has lost its disk keeps its old length until it takes a new one: what it has now is not what it had.
+ * One of version 0.1.0 keeps it for good; while that is outside, it is passed over, as that version does.
+ *
+ * A newcomer cannot join before some node settles, and it sends no documents until then. Its response to the listing
+ * therefore suffices for a majority, or the nodes would wait for each other. Without a majority, its documents may be
+ * the last copies, so this node needs them. */
 static bool is_open(const cake_store_t *store, cake__scope_t scope)
 {
     cake__transition_t transition = {0};
     cake__transition_count(&transition, store->settling->own_base[scope] & ~CAKE__SETTLE_AWAY,
                            store->settling->own_length, true);
+    cake__transition_t with_newcomers = transition;
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
         const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
         uint32_t base = peer->settling.base[scope], length = length_in(scope, peer);
         bool is_released = !cake__peer_understands(peer, CAKE__FEATURE_SETTLES);
         bool is_passed_over = is_released && cake__peer_is_there(peer) && cake__peer_is_outside(peer);
-        bool has_lost = base == length && !peer->is_joined;
-        if (!is_passed_over)
-            cake__transition_count(&transition, base, length, peer->settling.is_caught_up && !has_lost);
+        if (is_passed_over)
+            continue;
+        bool has_lost = base == length && !peer->is_joined && !is_newcomer(peer);
+        bool is_caught_up = peer->settling.is_caught_up && !has_lost;
+        bool has_responded = is_newcomer(peer) && peer->settling.is_asked && peer->settling.is_listed;
+        cake__transition_count(&transition, base, length, is_caught_up);
+        cake__transition_count(&with_newcomers, base, length, is_caught_up || has_responded);
     }
-    return cake__transition_is_open(&transition);
+    return cake__transition_is_open(&transition) || cake__transition_has_majority(&with_newcomers);
 }
 
 /* Whether this node has caught up with one that is settled in the scope. Version 0.1.0 does not settle: what it says is

@@ -67,7 +67,8 @@ typedef struct cake__settling {
 /* What a node says of itself by the form in which it tells the hash of its registry. Version 0.1.0, which compares that
  * with its own, takes only one that is settled for one that knows the same replicas. */
 cake__standing_t cake__settle_standing(const cake_store_t *store, uint32_t told);
-/* The hash that this node tells with each message. A node outside the cluster says that by flags. */
+/* The hash that this node tells with each message. A node outside the cluster says that by flags. A joining node also
+ * reports that it is behind, once it has stored a length of its own. */
 uint32_t cake__settle_told(const cake_store_t *store);
 
 /* The registry has changed, or is on disk now. */
