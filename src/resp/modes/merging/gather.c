@@ -62,7 +62,9 @@ static void add_reply(cake__resp_call_t *call, joined_t *joined, cake_slice_t re
             return;
         joined->items.len = 0;
     } else if (spread != SPREAD_OK) {
-        joined->sum += cake__reply_take_number(&reader);
+        const bool overflows = __builtin_add_overflow(joined->sum, cake__reply_take_number(&reader), &joined->sum);
+        if (overflows && joined->error.len == 0)
+            cake__reply_error(&(cake__reply_t){&joined->error, 2}, "ERR a shard has replied with an impossible count");
     }
     const cake_slice_t rest = cake__slice(reader.at, spread == SPREAD_OK ? 0 : cake__reader_left(&reader));
     if (spread == SPREAD_VALUES)
