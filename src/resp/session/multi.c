@@ -264,6 +264,26 @@ void cake__multi_move_gaps(cake__session_t *session, size_t from, size_t to)
     }
 }
 
+bool cake__multi_accepts_gaps(cake__session_t *session, cake_slice_t gaps, size_t reply_len)
+{
+    cake__resp_request_t request = {.alloc = session->context->alloc};
+    cake__reader_t reader = cake__reader(gaps.data, gaps.len);
+    const size_t from = session->state.multi.from;
+    bool is_valid = true;
+    for (size_t at = from, least_offset = 0; is_valid && cake__reader_left(&reader) >= GAP_BYTES;) {
+        const uint64_t offset = cake__get_u64(&reader), wanted = cake__get_u64(&reader);
+        while (is_valid && at - from < wanted)
+            is_valid = at < session->queued.len && cake__multi_read(session, &request, &at);
+        is_valid = is_valid && offset >= least_offset && offset <= reply_len && at - from == wanted &&
+                   at < session->queued.len && cake__multi_read(session, &request, &at);
+        const cake__command_t *command = is_valid ? cake__call_of(session, request.argv, request.argc).command : NULL;
+        is_valid = command != NULL && !cake__needs_data(command);
+        least_offset = offset;
+    }
+    cake__resp_free(&request);
+    return is_valid;
+}
+
 /* Returns false if the command waits for other nodes, and has no reply yet. */
 static bool fill_gap(cake__session_t *session, cake__resp_request_t *request, size_t at)
 {

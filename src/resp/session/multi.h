@@ -22,6 +22,9 @@ void cake__multi_end(cake__session_t *session);
 void cake__multi_finish(cake__session_t *session);
 /* Follows the replies from offset `from` on to their new offset `to`. The gaps before `from` have lost their reply. */
 void cake__multi_move_gaps(cake__session_t *session, size_t from, size_t to);
+/* Returns whether the gaps that another node has reported are in order, lie within its reply to EXEC, and name queued
+ * commands that need no data. The offsets count from the start of that reply and of the transaction. */
+bool cake__multi_accepts_gaps(cake__session_t *session, cake_slice_t gaps, size_t reply_len);
 void cake__unwatch(cake__session_t *session);
 
 #endif

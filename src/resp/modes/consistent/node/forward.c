@@ -693,6 +693,14 @@ static void take_failure(cake__resp_call_t *call, cake_slice_t reply)
     session->closes_after_reply |= cake__session_has_gone(session);
 }
 
+/* The command fails like one whose result could not be decoded. */
+static bool reject_result(forward_t *forward, cake__resp_call_t *call)
+{
+    forward->err = CAKE_EUNCERTAIN;
+    forward->count = 1;
+    return take_error(forward, call);
+}
+
 /* Returns true if the command has its reply. Otherwise, the client either wants to wait or has to send again. */
 static bool take_reply(cake__resp_call_t *call)
 {
@@ -711,9 +719,12 @@ static bool take_reply(cake__resp_call_t *call)
         return continue_route(forward, call);
     if (cake__reader_left(&forward->replies) == 0) {
         forward->stage = FORWARD_IDLE;
-        return block_command(forward, call);
+        return (cake__call_flags(call) & CMD_BLOCKING) != 0 ? block_command(forward, call)
+                                                            : reject_result(forward, call);
     }
     const cake_slice_t reply = cake__get_string(&forward->replies, SIZE_MAX);
+    if (is_exec && forward->is_transaction && !cake__multi_accepts_gaps(session, forward->result.gaps, reply.len))
+        return reject_result(forward, call);
     if (reply.len == sizeof(cake__failed_reply_t) && *(const uint8_t *)reply.data == 0)
         take_failure(call, reply);
     else

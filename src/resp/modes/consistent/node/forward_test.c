@@ -1,6 +1,7 @@
 /* These tests check that errors are true, and what happens to the commands of clients that have gone.
  * ctest: no-tsan: the simulated cluster has no threads */
 #include "resp/server/scene_test.h"
+#include "resp/modes/consistent/node/forward.h"
 #include "resp/modes/consistent/site_test.h"
 
 #include <datacake/consistent.h>
@@ -285,6 +286,58 @@ static void only_abandoned_requests_and_batches_are_dropped(void **state)
     assert_answer(&site->clients[1], "MGET gone patient", "*2\r\n" NIL "$1\r\n2\r\n");
 }
 
+/* ---- Results that do not fit their command ----------------------------------------------------------------------- */
+
+static bool has_result(void *session)
+{
+    return cake__forward_has_result(session);
+}
+
+/* Sends the commands through node 3, and stops the world before that node uses their result. */
+static forward_t *await_result(forward_site_t *site, const char *commands)
+{
+    cake__world_t *world = cluster_of(site)->world;
+    cake__session_t *session =
+        CAKE_CONTAINER_OF(server_on(&site->base, 3)->context.sessions.next, cake__session_t, link);
+    say(&site->clients[3], commands);
+    assert_true(cake__world_run_until(world, has_result, session, cake__world_now_ns(world) + 1000 * CAKE_NS_PER_MS));
+    return session->consistent->forward;
+}
+
+static void assert_uncertain(forward_site_t *site)
+{
+    client_t *client = &site->clients[3];
+    wait_ms(&site->base.test, 100);
+    cake__put_u8(&client->in, 0);
+    assert_non_null(strstr((const char *)client->in.data, "-UNCERTAIN "));
+    cake__buf_clear(&client->in);
+    assert_answer(client, "GET session", "$1\r\n1\r\n");
+}
+
+static void a_missing_reply_does_not_block_an_ordinary_command(void **state)
+{
+    forward_t *forward = await_result(*state, "INCR k\r\n");
+    (void)cake__get_string(&forward->replies, SIZE_MAX);
+    assert_uncertain(*state);
+}
+
+/* The real gap has the offset 8 in the reply, and the offset 21 in the transaction. */
+static void a_gap_must_lie_in_the_reply_and_name_a_local_command(void **state)
+{
+    static const uint64_t wrong_gaps[][2] = {{9, 21}, {8, 0}, {8, 22}, {8, 1000}};
+    for (size_t i = 0; i < CAKE_COUNT_OF(wrong_gaps); i++) {
+        uint8_t gap[sizeof wrong_gaps[i]];
+        forward_t *forward = await_result(*state, "MULTI\r\nINCR k\r\nCLIENT GETNAME\r\nEXEC\r\n");
+        cake__reader_t real = cake__reader(forward->result.gaps.data, forward->result.gaps.len);
+        assert_int_equal(cake__get_u64(&real), 8);
+        assert_int_equal(cake__get_u64(&real), 21);
+        cake__store_le(gap, wrong_gaps[i][0], sizeof(uint64_t));
+        cake__store_le(gap + sizeof(uint64_t), wrong_gaps[i][1], sizeof(uint64_t));
+        forward->result.gaps = cake__slice(gap, sizeof gap);
+        assert_uncertain(*state);
+    }
+}
+
 #define ON_SITE(test) cmocka_unit_test_setup_teardown(test, open_clients, close_clients)
 
 int main(void)
@@ -301,6 +354,8 @@ int main(void)
         ON_SITE(a_blocked_command_of_a_closed_connection_is_not_repeated),
         ON_SITE(a_queued_blocking_pop_of_a_closed_connection_is_not_sent),
         ON_SITE(only_abandoned_requests_and_batches_are_dropped),
+        ON_SITE(a_missing_reply_does_not_block_an_ordinary_command),
+        ON_SITE(a_gap_must_lie_in_the_reply_and_name_a_local_command),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);
