@@ -7,6 +7,7 @@
 set(default_mutations 20000)
 set(acl_rules_mutations 10000)
 set(backup_files_mutations 2000)
+set(consistent_messages_mutations 800)
 set(consistent_wire_mutations 10000)
 set(gossip_frame_mutations 1500)
 set(input_mutations 800)
@@ -43,8 +44,10 @@ endforeach()
 foreach(stem backup_files http_request input migration redis_conf s3_response user_text)
   target_link_libraries(fuzz-${stem} PRIVATE datacake_app)
 endforeach()
+target_link_libraries(fuzz-consistent_messages PRIVATE PkgConfig::CMOCKA) # The cluster is that of the unit tests.
 
 # These targets replace a function of the product with their own __wrap_FUNCTION.
+target_link_options(fuzz-consistent_messages PRIVATE LINKER:--wrap=cake__executor_submit_parts)
 target_link_options(fuzz-redis_conf PRIVATE LINKER:--wrap=plain_read_file,--wrap=glob)
 target_link_options(fuzz-s3_response PRIVATE LINKER:--wrap=curl_easy_setopt,--wrap=curl_easy_getinfo,--wrap=curl_easy_perform)
 target_link_options(fuzz-shard_replies PRIVATE LINKER:--wrap=cake__forwarded_reply,--wrap=cake__end_request)

@@ -7,20 +7,16 @@
 #ifndef CAKE_FUZZ_SHARD_CLUSTER_H
 #define CAKE_FUZZ_SHARD_CLUSTER_H
 
-#include <stdlib.h>
-
-#include <datacake/redis.h>
 #include <datacake/types.h>
 
-#include "resp/protocol/request.h"
 #include "sim/env/simenv.h"
+#include "simulation.h"
 #include "store/sharding/forward.h"
 #include "store/wire/wire.h"
 #include "types/api/service.h"
 
 #define NODES          2u
 #define CLUSTER_INPUTS 500u
-#define COMMANDS_MAX   16u
 #define TIMEOUT_MS     3u /* A refused request is repeated until its timeout, which is costly. */
 #define WAIT_NS        (UINT64_C(60000) * CAKE_NS_PER_MS)
 #define STEP_NS        100000u
@@ -50,7 +46,8 @@ static void wait_until(cluster_t *cluster, bool (*holds)(void *cluster))
 static void start_node(cluster_t *cluster, unsigned index)
 {
     static const char *const addresses[NODES] = {"10.0.0.1:7000", "10.0.0.2:7000"};
-    const cake_store_options_t options = {.size = sizeof options, .timeout_ms = TIMEOUT_MS};
+    const cake_store_options_t options = {
+        .size = sizeof options, .timeout_ms = TIMEOUT_MS, .max_value_bytes = STRING_BYTES};
     cake_node_config_t config = CAKE_NODE_CONFIG_INIT;
     cake_storage_t *storage = NULL;
     config.env = cake__host_env(cake__world_add_host(cluster->world));
@@ -97,8 +94,7 @@ static void open_port(cluster_t *cluster, unsigned index)
 {
     static const cake_redis_db_t dbs[] = {{.number = 0, .keyspace = KEYSPACE, .is_cache = true},
                                           {.number = 1, .keyspace = WHOLE_KEYSPACE, .is_cache = true}};
-    const cake_redis_options_t options = {
-        .size = sizeof options, .dbs = dbs, .db_count = CAKE_COUNT_OF(dbs), .max_string_bytes = STRING_BYTES};
+    const cake_redis_options_t options = {.size = sizeof options, .dbs = dbs, .db_count = CAKE_COUNT_OF(dbs)};
     const int err = cake_redis_open(cluster->stores[index], &options, &cluster->ports[index]);
     CAKE_ASSERT(err == 0);
 }
@@ -158,32 +154,10 @@ static inline void on_forwarded(const cake__forward_outcome_t *outcome, void *ar
     ((cluster_t *)arg)->has_reply = true;
 }
 
-static inline void on_commands_done(int err, cake_slice_t replies, void *arg)
-{
-    ((cluster_t *)arg)->has_reply = true;
-}
-
-/* Runs the commands of a client at the Redis port of node 2. They are in RESP, or one in each line. */
 static inline void run_commands(cluster_t *cluster, unsigned db, cake_slice_t text)
 {
-    static const cake__resp_limits_t limits = {.argc = 100, .arg_bytes = 4096, .bytes = 8192};
-    cake__resp_request_t requests[COMMANDS_MAX];
-    cake_redis_command_t commands[COMMANDS_MAX];
-    cake_redis_batch_t batch = {.size = sizeof batch, .db = db, .commands = commands};
-    size_t count = 0;
-    for (size_t at = 0, used = 0; count < COMMANDS_MAX && at < text.len; at += used) {
-        cake__resp_request_t *request = &requests[count++];
-        *request = (cake__resp_request_t){.alloc = &cake__libc_alloc};
-        if (cake__resp_read(request, &limits, cake__slice((const uint8_t *)text.data + at, text.len - at), &used) != 0)
-            break;
-        commands[batch.count] = (cake_redis_command_t){request->argv, request->argc};
-        batch.count += cake_redis_is_batchable(&commands[batch.count]);
-    }
-    cluster->has_reply = false;
-    if (cake_redis_run_async(cluster->ports[1], &batch, on_commands_done, cluster) == 0)
+    if (start_commands(cluster->ports[1], db, text, &cluster->has_reply) == 0)
         wait_until(cluster, has_reply);
-    while (count > 0)
-        cake__resp_free(&requests[--count]);
 }
 
 /* ---- Inputs ------------------------------------------------------------------------------------------------------ */
@@ -201,21 +175,6 @@ static int run_in_cluster(const uint8_t *data, size_t size, void (*run)(cluster_
     run(&cluster);
     if (++cluster.inputs == CLUSTER_INPUTS)
         close_cluster(&cluster);
-    return 0;
-}
-
-/* An input reaches thousands of edges, so libFuzzer's entropic schedule would take most of the time. The cluster keeps
- * memory between inputs, so the search for leaks after each input would be as costly. */
-int LLVMFuzzerInitialize(int *argc, char ***argv)
-{
-    static char schedule[] = "-entropic=0", leaks[] = "-detect_leaks=0";
-    static char **arguments;
-    arguments = calloc((size_t)*argc + 3, sizeof *arguments);
-    CAKE_ASSERT(arguments != NULL);
-    memcpy(arguments, *argv, (size_t)*argc * sizeof *arguments);
-    arguments[(*argc)++] = schedule;
-    arguments[(*argc)++] = leaks;
-    *argv = arguments;
     return 0;
 }
 

@@ -13,16 +13,6 @@
 
 #define WHOLE_BATCH 2u
 
-/* The simulated clock stands still during a script, so no timeout would end a loop. */
-static bool may_loop(cake_slice_t bytes)
-{
-    static const char *const keywords[] = {"while", "repeat", "for ", "function("};
-    for (size_t i = 0; i < CAKE_COUNT_OF(keywords); i++)
-        if (memmem(bytes.data, bytes.len, keywords[i], strlen(keywords[i])) != NULL)
-            return true;
-    return false;
-}
-
 static int forward_batch(void *arg)
 {
     cluster_t *cluster = arg;

@@ -1,46 +1,29 @@
 /* This target lets node 2 of shard_cluster.h make a call, and damages one reply of a shard on its way back.
  *
- *     input   call u8, skipped replies u8, change of the length i8, mask
+ *     input   call u8, damage (simulation.h)
  *
- * The mask is combined with the real reply by exclusive or, so the corpus needs no knowledge of the formats. The linker
- * redirects the two functions through which a store replies (CMakeLists.txt). */
+ * The linker redirects the two functions through which a store replies (CMakeLists.txt). */
 #include <datacake/backup.h>
 
 #include "shard_cluster.h"
 #include "store/sharding/survey.h"
 
-#define SKIPS_MAX 4u
-#define WATCH_NS  (UINT64_C(2) * CAKE_NS_PER_MS)
-#define POLL_NS   (UINT64_C(1500) * CAKE_NS_PER_MS)
-#define KEY       "b" /* The key belongs to shard 0. */
+#define WATCH_NS (UINT64_C(2) * CAKE_NS_PER_MS)
+#define POLL_NS  (UINT64_C(1500) * CAKE_NS_PER_MS)
+#define KEY      "b" /* The key belongs to shard 0. */
 
 void __real_cake__forwarded_reply(cake__forwarded_t *request, const cake__buf_t *reply);
 void __real_cake__end_request(cake_rpc_call_t *call, int err, cake__buf_t *out);
 
 static enum { NO_REPLY, FORWARDED_REPLY, RPC_REPLY } wanted;
-static unsigned skips;
-static int growth;
-static cake_slice_t mask;
-
-static void damage(cake__buf_t *reply)
-{
-    if (skips-- > 0)
-        return;
-    wanted = NO_REPLY;
-    for (int i = 0; i < growth; i++)
-        cake__put_u8(reply, 0);
-    if (growth < 0)
-        reply->len -= cake__min_u64(reply->len, (size_t)-growth);
-    for (size_t i = 0; i < reply->len && i < mask.len; i++)
-        reply->data[i] ^= ((const uint8_t *)mask.data)[i];
-}
+static damage_t damage;
 
 void __wrap_cake__forwarded_reply(cake__forwarded_t *request, const cake__buf_t *reply)
 {
     cake__buf_t copy = {.alloc = &cake__libc_alloc, .err = reply->err};
     cake__put_bytes(&copy, reply->data, reply->len);
     if (wanted == FORWARDED_REPLY)
-        damage(&copy);
+        apply_damage(&damage, &copy);
     __real_cake__forwarded_reply(request, &copy);
     cake__buf_free(&copy);
 }
@@ -48,7 +31,7 @@ void __wrap_cake__forwarded_reply(cake__forwarded_t *request, const cake__buf_t 
 void __wrap_cake__end_request(cake_rpc_call_t *call, int err, cake__buf_t *out)
 {
     if (wanted == RPC_REPLY && err == 0)
-        damage(out);
+        apply_damage(&damage, out);
     __real_cake__end_request(call, err, out);
 }
 
@@ -118,7 +101,7 @@ static void use_other_types(cluster_t *cluster)
 
 static bool is_damaged(void *arg)
 {
-    return wanted == NO_REPLY;
+    return !damage.is_pending;
 }
 
 static bool never(void *arg)
@@ -184,10 +167,7 @@ static void run(cluster_t *cluster)
         "GET b\nINCR b\n", "MGET a b c\n", "MSET a 1 b 1\n", "EXISTS a b c\n",       "KEYS ?\n",
         "SCAN 0\n",        "RANDOMKEY\n",  "DBSIZE\n",       "MULTI\nGET b\nEXEC\n", "INFO keyspace\n"};
     const size_t choice = cluster->selector % (CAKE_COUNT_OF(calls) + CAKE_COUNT_OF(commands));
-    cake__reader_t input = cake__reader(cluster->bytes.data, cluster->bytes.len);
-    skips = cake__get_u8(&input) % SKIPS_MAX;
-    growth = (int)(cake__get_u8(&input) ^ 0x80u) - 0x80;
-    mask = cake__slice(input.at, cake__reader_left(&input));
+    damage = read_damage(cluster->bytes);
     wanted = FORWARDED_REPLY;
     if (choice < CAKE_COUNT_OF(calls))
         calls[choice](cluster);
