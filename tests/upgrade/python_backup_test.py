@@ -28,10 +28,12 @@ def run_node(step, storage, folder):
         assert datacake.restore(backup, data) == datacake.Backup(7, "shop", storage)
         assert contents(backup) == before
         damaged = shutil.copytree(backup, pathlib.Path(folder, "damaged"))
-        with min(damaged.glob("shards/lane-*")).open("r+b") as chunks:
-            chunks.seek(4 * 4096 + 16)
+        # Version 0.4.0 stores the chunks in a database, and later versions store each chunk in a file.
+        path = min(damaged.glob("shards/lane-*"), default=damaged / "shards/0000000000")
+        with path.open("r+b") as chunks:
+            chunks.seek(4 * 4096 + 16 if path.name.startswith("lane-") else path.stat().st_size // 2)
             chunks.write(b"\xf0\xff" * 4)
-        with unittest.TestCase().assertRaisesRegex(datacake.StorageError, "checksum"):
+        with unittest.TestCase().assertRaisesRegex(datacake.StorageError, "checksum|chunk 0 .* is damaged"):
             datacake.restore(damaged, f"{folder}/none")
     with datacake.Node(7, cluster="shop", data=data, storage=storage, redis="127.0.0.1:0", timeout=PATIENCE_S) as node:
         node.wait(timeout=PATIENCE_S)
