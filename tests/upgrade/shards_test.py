@@ -38,12 +38,19 @@ def wait_for_moves(nodes):
 
 
 def start_released(cluster):
-    """Returns three nodes with strings, documents, a function and a user."""
-    nodes = first, *_ = [start_node(cluster, RELEASED) for _ in range(3)]
+    """Returns three nodes that have the data of write_data."""
+    nodes = [start_node(cluster, RELEASED) for _ in range(3)]
     wait_for_all(nodes)
     cluster.wait_whole()
-    create_sharded(first.run, KEYSPACE, 8, 3)
-    client = Client(first)
+    write_data(nodes[0], 3)
+    wait_for_moves(nodes)
+    return nodes
+
+
+def write_data(node, replicas):
+    """Writes strings, documents, a function and a user."""
+    create_sharded(node.run, KEYSPACE, 8, replicas)
+    client = Client(node)
     assert client("MSET", *(word for pair in STRINGS.items() for word in pair)) == b"OK"
     assert client("SET", "expiring", 1, "EXAT", EXPIRY_S) == b"OK"
     assert client("FUNCTION", "LOAD", "#!lua name=lib\nredis.register_function('f', function(k) return k[1] end)")
@@ -51,10 +58,8 @@ def start_released(cluster):
     assert client("SELECT", 1) == client("SET", "unsharded", 1) == b"OK"
     lines = [{"key": key, "value": value} for key, value in DOCUMENTS.items()]
     for batch in lines, [{"key": key, "delete": True} for key in DELETED]:
-        answer = first.ask("POST", f"/kv/{KEYSPACE}?consistency=quorum", "\n".join(map(json.dumps, batch)).encode())
+        answer = node.ask("POST", f"/kv/{KEYSPACE}?consistency=quorum", "\n".join(map(json.dumps, batch)).encode())
         assert answer.status == 200 and answer.json()["failed"] == 0, answer.body
-    wait_for_moves(nodes)
-    return nodes
 
 
 def new_writers(cluster):

@@ -27,13 +27,13 @@ def command(program: str, *words: str) -> None:
     subprocess.run([program, *words], check=True, capture_output=True, timeout=PATIENCE_S, env=ENVIRONMENT)
 
 
-def fill(node: Node, mark: str) -> None:
+def fill(node: Node, mark: str, count: int = 400) -> None:
     """Short and long keys, empty and large values, documents that are replaced and deleted."""
     lines: list[dict[str, str | bool]] = [
-        {"key": f"{mark}-{i:0{3 + i % 60}}", "value": "v" * (i * i % 5000)} for i in range(400)
+        {"key": f"{mark}-{i:0{3 + i % 60}}", "value": "v" * (i * i % 5000)} for i in range(count)
     ]
     lines += [{"key": line["key"], "value": mark} for line in lines[::5]]
-    lines += [{"key": line["key"], "delete": True} for line in lines[:400:7]]
+    lines += [{"key": line["key"], "delete": True} for line in lines[:count:7]]
     for keyspace in ("docs", "more docs", "ü/%"):
         body = "\n".join(json.dumps(line) for line in lines).encode()
         answer = node.ask("POST", f"/kv/{urllib.parse.quote(keyspace, safe='')}", body)
