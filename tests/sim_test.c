@@ -209,13 +209,22 @@ static void old_bugs_stay_away(void **state)
     }
 }
 
+static void find_load(void *has_load, const char *line)
+{
+    *(bool *)has_load |= strstr(line, "the sustained load begins") != NULL;
+}
+
 /* Few seeds have the sustained load phase, so the test names three that do. */
 static void sustained_load_passes(void **state)
 {
     static const uint64_t seeds[] = {283, 1340, 2958};
     uint64_t repairs = 0;
-    for (size_t i = 0; i < sizeof seeds / sizeof seeds[0]; i += CAKE_TEST_PART)
-        assert_int_equal(run(seeds[i], 1, NULL, &repairs), 0);
+    for (size_t i = 0; i < sizeof seeds / sizeof seeds[0]; i += CAKE_TEST_PART) {
+        bool has_load = false;
+        const cake_sim_options_t options = {.size = sizeof options, .trace = find_load, .trace_arg = &has_load};
+        assert_int_equal(run(seeds[i], 1, &options, &repairs), 0);
+        assert_true(has_load);
+    }
 }
 
 /* As `datacake sim --seed N` runs them. */

@@ -25,14 +25,14 @@ static const flag_t flags[] = {
      "Selects what the clients test: store (documents, data types and registers), merging (only data types), "
      "groups (Raft groups), consistent (consistent Redis databases), sharded (sharded databases), sharded-store "
      "(sharded keyspaces) or operator (operations on the cluster). With groups, consistent and sharded, the defaults "
-     "are 30 seconds, the memory backend and no writes to the store. With sharded-store, they are 30 seconds and 200 "
-     "writes. Default: store."},
+     "are 30 seconds, the memory backend and no writes to the store. With sharded-store, the default is 30 "
+     "seconds. Default: store."},
     {"faults", "LIST",
      "Limits the faults that a seed may inject to a comma-separated list such as loss,crash. The words all and none "
      "are also accepted, and all omits alloc and catastrophe. Default: all."},
     {"nodes", "N", "Sets the initial number of nodes. Default: chosen by the seed."},
     {"seconds", "N", "Sets the length of each run in seconds of virtual time. Default: 60."},
-    {"writes", "N", "Sets the number of puts and deletes in each run. Default: 500."},
+    {"writes", "N", "Sets the number of puts and deletes in each run. Default: chosen by the seed, up to 2400."},
     {"steps", "N",
      "Sets the number of bursts of requests in each run of the workloads groups, consistent and sharded. "
      "Default: 200."},
@@ -73,6 +73,7 @@ static const flag_t flags[] = {
 #define SHRINK_RUNS_MAX 600u
 #define LIMIT_S         300u
 #define WAIVER_NAMES    64u
+#define KNOWN_FAULT     "known-" /* A waiver with this prefix is an expected failure. */
 
 typedef struct waiver_count {
     const char *name;
@@ -149,6 +150,10 @@ static void count_waiver(void *arg, const char *name)
     waiver_count_t *waivers = campaign->waivers;
     size_t at = 0;
     pthread_mutex_lock(&campaign->lock);
+    if (strncmp(name, KNOWN_FAULT, strlen(KNOWN_FAULT)) == 0) {
+        progress_clear(&campaign->progress);
+        printf("seed %llu has an expected failure: %s\n", (unsigned long long)running_seed, name);
+    }
     while (at < campaign->waiver_count && strcmp(waivers[at].name, name) < 0)
         at++;
     if (at < campaign->waiver_count && strcmp(waivers[at].name, name) == 0) {

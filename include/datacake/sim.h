@@ -41,7 +41,7 @@ extern "C" {
     X(CRASH, 13, "crash", "nodes die at any moment and start again")                                                   \
     X(STOP, 14, "stop", "nodes leave gracefully and come back")                                                        \
     X(CLOCK, 15, "clock", "wall clocks are off, drift and jump")                                                       \
-    X(LANE, 16, "lane", "storage threads stall")                                                                       \
+    X(LANE, 16, "lane", "storage threads stall, and disks hang or are slow")                                           \
     X(DISK_ERROR, 17, "disk-error", "writes and reads of storages fail, also with effect")                             \
     X(DISK_LOSS, 18, "disk-loss", "a node comes back with an empty storage")                                           \
     X(JOIN, 19, "join", "new nodes join")                                                                              \
@@ -84,7 +84,7 @@ typedef struct cake_sim_options {
     size_t size;
     uint32_t nodes;         /* (drawn, 5 in half of the runs) at the beginning; at most 32 */
     uint32_t seconds;       /* (60) of virtual time; more where healing takes longer */
-    uint32_t writes;        /* (500, an eighth in one run of 8; none with a workload) put and deleted documents */
+    uint32_t writes;        /* (drawn, up to 2,400; none with a workload) put and deleted documents */
     uint32_t keys;          /* (drawn) per keyspace, few, so that writes meet */
     uint32_t keyspaces;     /* (drawn) */
     uint32_t faults;        /* (CAKE_SIM_ALL) kinds that a seed may draw */

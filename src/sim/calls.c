@@ -130,18 +130,19 @@ static bool is_expected(const cake__trial_t *trial, const cake__asked_t *asked, 
 {
     /* The margin covers the setup of a connection, and the transfer of a large body. */
     const uint64_t needed_ns = asked->what * CAKE_NS_PER_MS + 16 * trial->plan.latency_max_ns;
+    const cake__needs_t needs = cake__needs_of_call(asked->from, asked->asked_ns, asked->to);
     switch (err) {
     case CAKE_ETIMEDOUT:
         if (asked->kind == LATE && needed_ns >= asked->timeout_ms * CAKE_NS_PER_MS)
             return true; /* The call has asked for a reply after its timeout. */
-        return cake__excuse_unavailable(trial, asked->asked_ns);
+        return cake__excuse_unavailable(&needs);
     case CAKE_ECONNECTION:
     case CAKE_ECLOSED:
     case CAKE_EUNAVAILABLE: /* it is still starting */
     case CAKE_EBUSY:
-        return cake__excuse_unavailable(trial, asked->asked_ns);
+        return cake__excuse_unavailable(&needs);
     case CAKE_ENOMEM:
-        return cake__excuse_error(trial, CAKE__BY_ALLOC, asked->asked_ns);
+        return cake__excuse_error(&needs, CAKE__BY_ALLOC);
     default:
         return asked->kind == FAILURE && err == -(int)asked->what;
     }

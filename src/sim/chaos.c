@@ -1,5 +1,7 @@
 /* Faults of hosts and links, at their times. (Faults that have a rate, such as lost datagrams, happen inside sim/env.)
  * Each kind is a chain of events: one fault, then after a drawn time the next one. */
+#include "sim/chaos.h"
+
 #include "sim/workloads/groups.h"
 #include "sim/workloads/registers.h"
 #include "sim/workloads/store_shards.h"
@@ -7,8 +9,6 @@
 #include "store/replicas/removal.h"
 
 #include <datacake/redis.h>
-
-#define DAY_MS INT64_C(86400000)
 
 typedef enum cake__shape {
     SHAPE_SPLIT,   /* two groups that do not hear each other */
@@ -60,15 +60,14 @@ static void on_chain(void *arg)
     later(trial, 1 + below(trial, (uint64_t)happening.mean_ms * 2), on_chain, happening);
 }
 
-static void start_chain(cake__trial_t *trial, uint32_t mean_ms, void (*fn)(cake__trial_t *trial))
+static void start_chain(cake__trial_t *trial, cake__fault_kind_t kind)
 {
-    if (mean_ms > 0)
-        later(trial, 1 + below(trial, (uint64_t)mean_ms * 2), on_chain,
-              (happening_t){.trial = trial, .mean_ms = mean_ms, .starts = trial->chaos_starts, .fn = fn});
+    if (kind.mean_ms > 0)
+        later(trial, 1 + below(trial, (uint64_t)kind.mean_ms * 2), on_chain,
+              (happening_t){.trial = trial, .mean_ms = kind.mean_ms, .starts = trial->chaos_starts, .fn = kind.inject});
 }
 
-/* A node in this state that no thread waits for; NULL if there is none. */
-static cake__trial_node_t *any_node(cake__trial_t *trial, cake__process_state_t state)
+cake__trial_node_t *cake__any_node(cake__trial_t *trial, cake__process_state_t state)
 {
     uint32_t first = (uint32_t)below(trial, trial->node_count);
     for (uint32_t i = 0; i < trial->node_count; i++) {
@@ -153,7 +152,7 @@ static void stand_still(cake__trial_node_t *node)
 
 static void pause_one(cake__trial_t *trial)
 {
-    cake__trial_node_t *node = any_node(trial, CAKE__IS_UP);
+    cake__trial_node_t *node = cake__any_node(trial, CAKE__IS_UP);
     if (node == NULL || node->is_paused)
         return;
     stand_still(node);
@@ -161,17 +160,32 @@ static void pause_one(cake__trial_t *trial)
           (happening_t){.trial = trial, .node = node, .starts = node->starts});
 }
 
-static void slow_one(cake__trial_t *trial)
+static void set_slowness(cake__trial_node_t *node, uint64_t cost_us)
 {
-    cake__trial_node_t *node = any_node(trial, CAKE__IS_UP);
-    if (node == NULL)
-        return;
-    uint64_t cost_us = node->is_slow ? 0 : 50 + below(trial, 3000);
+    cake__trial_t *trial = node->trial;
     cake__note_of(node, CAKE__MARK_EVENT, "each event takes %llu us", (unsigned long long)cost_us);
-    node->is_slow = !node->is_slow;
+    node->is_slow = cost_us != 0;
     node->pauses++;
     cake__picture_look(trial, node->id, node->is_slow ? CAKE__LOOKS_SLOW : CAKE__LOOKS_UP);
     cake__host_slow(node->host, cost_us * 1000);
+}
+
+static void on_fast(void *arg)
+{
+    const happening_t happening = take(arg);
+    if (happening.trial->is_chaotic)
+        set_slowness(happening.node, 0);
+}
+
+/* Among overlapping faults, a node stays slow until it is drawn again. */
+static void slow_one(cake__trial_t *trial)
+{
+    cake__trial_node_t *node = cake__any_node(trial, CAKE__IS_UP);
+    if (node == NULL)
+        return;
+    set_slowness(node, node->is_slow ? 0 : 50 + below(trial, 3000));
+    if (trial->plan.has_single_faults)
+        later(trial, 100 + below(trial, trial->plan.gray_len_ms), on_fast, (happening_t){.trial = trial, .node = node});
 }
 
 static void on_back(void *arg)
@@ -195,7 +209,7 @@ static void come_back(cake__trial_node_t *node)
 
 static void crash_one(cake__trial_t *trial)
 {
-    cake__trial_node_t *node = any_node(trial, below(trial, 8) == 0 ? CAKE__IS_LEAVING : CAKE__IS_UP);
+    cake__trial_node_t *node = cake__any_node(trial, below(trial, 8) == 0 ? CAKE__IS_LEAVING : CAKE__IS_UP);
     if (node == NULL)
         return;
     trial->result->crashes++;
@@ -205,7 +219,7 @@ static void crash_one(cake__trial_t *trial)
 
 static void stop_one(cake__trial_t *trial)
 {
-    cake__trial_node_t *node = any_node(trial, CAKE__IS_UP);
+    cake__trial_node_t *node = cake__any_node(trial, CAKE__IS_UP);
     if (node == NULL)
         return;
     trial->result->stops++;
@@ -244,7 +258,7 @@ static void on_left(void *arg)
  * than half of the replicas. */
 static void lose_disk(cake__trial_t *trial)
 {
-    cake__trial_node_t *node = any_node(trial, CAKE__IS_UP);
+    cake__trial_node_t *node = cake__any_node(trial, CAKE__IS_UP);
     if (node == NULL || trial->result->disk_losses > 0)
         return;
     trial->result->disk_losses++;
@@ -262,7 +276,7 @@ static void lose_disk(cake__trial_t *trial)
 /* The damage counts as the one lost disk of the run. */
 static void lose_log_tail(cake__trial_t *trial)
 {
-    cake__trial_node_t *node = any_node(trial, CAKE__IS_UP);
+    cake__trial_node_t *node = cake__any_node(trial, CAKE__IS_UP);
     if (node == NULL || trial->result->disk_losses > 0)
         return;
     trial->result->disk_losses++;
@@ -277,7 +291,7 @@ static void on_registers_missed(void *arg)
 {
     const happening_t happening = take(arg);
     cake__trial_t *trial = happening.trial;
-    cake__trial_node_t *node = any_node(trial, CAKE__IS_UP);
+    cake__trial_node_t *node = cake__any_node(trial, CAKE__IS_UP);
     const cake__configuration_t lost = trial->registers->acceptors.seen[happening.starts - 1];
     char message[CAKE_REGISTER_MESSAGE_MAX];
     if (!trial->is_chaotic)
@@ -320,6 +334,7 @@ static void lose_registers(cake__trial_t *trial)
             return; /* If no node has stored the UUID, the backup would belong to another cluster afterward. */
     }
     trial->groups->has_lost_registers = true;
+    trial->registers->acceptors.lost_count = acceptors->count;
     for (uint32_t i = 0; i < trial->node_count; i++) {
         cake__trial_node_t *node = trial->nodes[i];
         if (!is_acceptor(&acceptors->seen[acceptors->count - 1], node) && below(trial, 4) != 0)
@@ -415,7 +430,7 @@ static void on_copied(void *arg)
 
 static void back_up(cake__trial_t *trial)
 {
-    cake__trial_node_t *node = any_node(trial, CAKE__IS_UP);
+    cake__trial_node_t *node = cake__any_node(trial, CAKE__IS_UP);
     if (node == NULL || trial->result->disk_losses > 0)
         return;
     trial->result->disk_losses++;
@@ -461,7 +476,7 @@ static void on_still(void *arg)
 /* node->waiting keeps the node from being crashed, stopped or replaced again meanwhile. */
 static void replace_one(cake__trial_t *trial)
 {
-    cake__trial_node_t *node = any_node(trial, CAKE__IS_UP);
+    cake__trial_node_t *node = cake__any_node(trial, CAKE__IS_UP);
     if (node == NULL || node->is_paused || trial->result->disk_losses > 0)
         return;
     trial->result->disk_losses++;
@@ -478,7 +493,7 @@ static void on_impostor_gone(void *arg)
 
 static void double_one(cake__trial_t *trial)
 {
-    cake__trial_node_t *node = any_node(trial, CAKE__IS_UP);
+    cake__trial_node_t *node = cake__any_node(trial, CAKE__IS_UP);
     if (node == NULL || trial->impostor != NULL)
         return;
     later(trial, 3000 + below(trial, 15000), on_impostor_gone, (happening_t){.trial = trial});
@@ -505,10 +520,10 @@ static void on_given_up(void *arg)
 {
     happening_t happening = take(arg);
     cake__trial_t *trial = happening.trial;
-    cake__trial_node_t *node = any_node(trial, CAKE__IS_UP);
+    cake__trial_node_t *node = cake__any_node(trial, CAKE__IS_UP);
     if (!trial->is_chaotic || happening.node->state != CAKE__IS_DOWN || node == NULL || node->is_forgetting)
         return;
-    node->is_forgetting = true;
+    node->is_forgetting = happening.node->lacks_data = true;
     node->forget_id = happening.node->id;
     node->forget_post = (cake_post_t){.fn = forget, .arg = node};
     cake_env_t *env = cake__host_env(node->host);
@@ -517,7 +532,7 @@ static void on_given_up(void *arg)
 
 static void be_absent(cake__trial_t *trial)
 {
-    cake__trial_node_t *node = any_node(trial, CAKE__IS_UP);
+    cake__trial_node_t *node = cake__any_node(trial, CAKE__IS_UP);
     if (node == NULL)
         return;
     trial->result->crashes++;
@@ -526,52 +541,6 @@ static void be_absent(cake__trial_t *trial)
     if (trial->plan.forget_after_ms == 0)
         later(trial, 5000 + below(trial, 8000), on_given_up, happening);
     later(trial, 8000 + below(trial, 20000), on_back, happening);
-}
-
-static void jump_clock(cake__trial_t *trial)
-{
-    cake__trial_node_t *node = trial->nodes[below(trial, trial->node_count)];
-    cake_env_t *env = cake__host_env(node->host);
-    if (env == NULL)
-        return;
-    int64_t most = (int64_t)trial->plan.clock_offset_ms;
-    int64_t off = (int64_t)cake__wall_ms(env) - (int64_t)cake__world_wall_ms(trial->world);
-    int64_t to = (int64_t)below(trial, (uint64_t)most * 2 + 1) - most;
-    if (below(trial, 12) == 0)
-        to = below(trial, 3) == 0 ? DAY_MS : -DAY_MS;
-    trial->was_tomorrow |= to == DAY_MS;
-    cake__note_of(node, CAKE__MARK_EVENT, "its clock jumps by %lld ms", (long long)(to - off));
-    trial->result->jumps++;
-    cake__host_jump_clock(node->host, to - off);
-    cake__host_drift_clock(node->host, (int64_t)below(trial, trial->plan.clock_drift_ppm * 2 + 1) -
-                                           (int64_t)trial->plan.clock_drift_ppm);
-}
-
-/* ---- a full disk: everything is refused until somebody makes room -------------------------------------------------*/
-
-static void on_room(void *arg)
-{
-    happening_t happening = take(arg);
-    if (happening.trial->is_failing)
-        return; /* by now it may be full for another reason */
-    happening.node->disk.is_full = false;
-    cake__note_of(happening.node, CAKE__MARK_EVENT, "its disk has free space again");
-}
-
-static void fill_disk_for(cake__trial_node_t *node, uint64_t duration_ms)
-{
-    cake__trial_t *trial = node->trial;
-    cake__note_of(node, CAKE__MARK_EVENT, "its disk is full");
-    trial->result->disk_errors++;
-    node->disk.is_full = true;
-    later(trial, duration_ms, on_room, (happening_t){.trial = trial, .node = node});
-}
-
-static void fill_disk(cake__trial_t *trial)
-{
-    cake__trial_node_t *node = any_node(trial, CAKE__IS_UP);
-    if (node != NULL && !node->disk.is_full)
-        fill_disk_for(node, 100 + below(trial, trial->plan.full_len_ms));
 }
 
 static bool has_room(const cake__trial_t *trial)
@@ -585,7 +554,7 @@ static void on_joining(void *arg)
 {
     happening_t happening = take(arg);
     cake__trial_t *trial = happening.trial;
-    cake__trial_node_t *node = happening.node, *other = any_node(trial, CAKE__IS_UP);
+    cake__trial_node_t *node = happening.node, *other = cake__any_node(trial, CAKE__IS_UP);
     if (!trial->is_chaotic || node->starts != happening.starts || node->state == CAKE__IS_DOWN)
         return;
     if (node->state != CAKE__IS_UP || !node->store->is_joined) {
@@ -636,7 +605,7 @@ static void join(cake__trial_t *trial)
 void cake__chaos_isolate(cake__trial_node_t *node, uint64_t duration_ms)
 {
     cake__trial_t *trial = node->trial;
-    if (!trial->is_chaotic || trial->plan.partition_ms == 0)
+    if (trial->plan.partition_ms == 0 || !cake__claim_fault(trial))
         return;
     cake__note(trial, "the network isolates node %u", node->id);
     cake__world_heal(trial->world);
@@ -647,7 +616,8 @@ void cake__chaos_isolate(cake__trial_node_t *node, uint64_t duration_ms)
 void cake__chaos_crash(cake__trial_node_t *node)
 {
     cake__trial_t *trial = node->trial;
-    if (!trial->is_chaotic || trial->plan.crash_ms == 0 || node->state != CAKE__IS_UP || cake__node_has_waiter(node))
+    if (trial->plan.crash_ms == 0 || node->state != CAKE__IS_UP || cake__node_has_waiter(node) ||
+        !cake__claim_fault(trial))
         return;
     trial->result->crashes++;
     cake__node_crash(node, CAKE__CRASH_DRAWN);
@@ -657,8 +627,8 @@ void cake__chaos_crash(cake__trial_node_t *node)
 void cake__chaos_pause(cake__trial_node_t *node, uint64_t duration_ms)
 {
     cake__trial_t *trial = node->trial;
-    if (!trial->is_chaotic || trial->plan.pause_ms == 0 || node->state != CAKE__IS_UP || node->is_paused ||
-        cake__node_has_waiter(node))
+    if (trial->plan.pause_ms == 0 || node->state != CAKE__IS_UP || node->is_paused || cake__node_has_waiter(node) ||
+        !cake__claim_fault(trial))
         return;
     stand_still(node);
     later(trial, duration_ms, on_resumed, (happening_t){.trial = trial, .node = node, .starts = node->starts});
@@ -678,7 +648,7 @@ static void on_power_cut(void *arg)
 {
     const happening_t happening = take(arg);
     cake__trial_t *trial = happening.trial;
-    for (cake__trial_node_t *node; trial->is_chaotic && (node = any_node(trial, CAKE__IS_UP)) != NULL;) {
+    for (cake__trial_node_t *node; trial->is_chaotic && (node = cake__any_node(trial, CAKE__IS_UP)) != NULL;) {
         trial->result->crashes++;
         cake__node_crash(node, CAKE__CRASH_DRAWN);
         later(trial, below(trial, node == happening.node ? 4000 : 300), on_back,
@@ -689,12 +659,12 @@ static void on_power_cut(void *arg)
 void cake__chaos_cut_power(cake__trial_node_t *node, uint64_t delay_ms)
 {
     cake__trial_t *trial = node->trial;
-    if (!trial->is_chaotic || trial->plan.crash_ms == 0)
+    if (trial->plan.crash_ms == 0 || !cake__claim_fault(trial))
         return;
     later(trial, delay_ms, on_power_cut, (happening_t){.trial = trial, .node = node});
     for (uint32_t i = 0; i < trial->node_count && (trial->plan.kinds & CAKE_SIM_DISK_ERROR) != 0; i++) {
         if (trial->nodes[i] != node)
-            fill_disk_for(trial->nodes[i], delay_ms);
+            cake__fill_disk_for(trial->nodes[i], delay_ms);
     }
 }
 
@@ -703,38 +673,50 @@ void cake__chaos_cut_power(cake__trial_node_t *node, uint64_t delay_ms)
 void cake__chaos_start(cake__trial_t *trial)
 {
     const cake__plan_t *plan = &trial->plan;
+    const cake__fault_kind_t kinds[] = {
+        {plan->partition_ms, partition},
+        {plan->pause_ms, pause_one},
+        {plan->slow_ms, slow_one},
+        {plan->crash_ms, crash_one},
+        {plan->stop_ms, stop_one},
+        {plan->disk_loss_ms, lose_disk},
+        {plan->backup_ms, back_up},
+        {plan->replace_ms, replace_one},
+        {plan->jump_ms, cake__jump_clock},
+        {plan->join_ms, join},
+        {plan->absence_ms, be_absent},
+        {plan->double_ms, double_one},
+        {plan->full_ms, cake__fill_disk},
+        {plan->hang_ms, cake__hang_disk},
+        {plan->hang_ms, cake__slow_disk},
+        {trial->groups != NULL ? trial->groups->tail_loss_ms : 0, lose_log_tail},
+        {trial->groups != NULL ? trial->groups->register_loss_ms : 0, lose_registers},
+    };
     trial->is_chaotic = true;
     trial->chaos_starts++;
-    cake__world_set_faults(trial->world, &plan->net);
-    start_chain(trial, plan->partition_ms, partition);
-    start_chain(trial, plan->pause_ms, pause_one);
-    start_chain(trial, plan->slow_ms, slow_one);
-    start_chain(trial, plan->crash_ms, crash_one);
-    start_chain(trial, plan->stop_ms, stop_one);
-    start_chain(trial, plan->disk_loss_ms, lose_disk);
-    start_chain(trial, plan->backup_ms, back_up);
-    start_chain(trial, plan->replace_ms, replace_one);
-    start_chain(trial, plan->jump_ms, jump_clock);
-    start_chain(trial, plan->join_ms, join);
-    start_chain(trial, plan->absence_ms, be_absent);
-    start_chain(trial, plan->double_ms, double_one);
-    start_chain(trial, plan->full_ms, fill_disk);
     cake__store_shards_start(trial);
-    if (trial->groups == NULL)
+    if (plan->has_single_faults) {
+        cake__single_faults_start(trial, kinds, CAKE_COUNT_OF(kinds));
         return;
-    start_chain(trial, trial->groups->tail_loss_ms, lose_log_tail);
-    start_chain(trial, trial->groups->register_loss_ms, lose_registers);
+    }
+    cake__world_set_faults(trial->world, &plan->net);
+    for (uint32_t i = 0; i < trial->node_count; i++)
+        trial->nodes[i]->disk.may_fail = true;
+    for (size_t i = 0; i < CAKE_COUNT_OF(kinds); i++)
+        start_chain(trial, kinds[i]);
 }
 
 void cake__chaos_free(cake__trial_t *trial)
 {
     while (!cake__list_is_empty(&trial->happenings))
         (void)take(CAKE_CONTAINER_OF(trial->happenings.next, happening_t, link));
+    cake__free(&cake__libc_alloc, trial->single_faults);
 }
 
 static void mend(cake__trial_node_t *node)
 {
-    node->disk.may_fail = node->disk.is_full = false;
+    node->disk.may_fail = false;
+    cake__heal_disk(node);
     if (node->is_paused)
         cake__host_resume(node->host);
     cake__host_slow(node->host, 0); /* A host stays slow when its process ends, but is_slow does not. */
@@ -751,7 +733,7 @@ void cake__chaos_end(cake__trial_t *trial)
     cake__world_set_faults(trial->world, NULL);
     cake__world_heal(trial->world);
     if (trial->was_tomorrow) /* stamps of tomorrow are refused until tomorrow, so let that come */
-        cake__world_jump_clock(trial->world, DAY_MS + trial->plan.clock_offset_ms);
+        cake__world_jump_clock(trial->world, CAKE__DAY_MS + trial->plan.clock_offset_ms);
     for (uint32_t i = 0; i < trial->node_count; i++)
         cake__host_mend_clock(trial->nodes[i]->host);
     cake__impostor_end(trial);

@@ -156,41 +156,29 @@ static bool has_too_few_replicas(const cake__op_t *op)
 static bool is_expected(const cake__op_t *op, int err)
 {
     const cake__trial_t *trial = op->trial;
-    switch (err) {
-    case 0:
-    case CAKE_ENOTFOUND:
+    if (err == 0 || err == CAKE_ENOTFOUND)
         return true;
+    const bool is_local = op->kind == CAKE__OP_GET || (op->kind == CAKE__OP_SCAN && !op->has_barrier);
+    const cake__needs_t needs = cake__needs_of_store(
+        op->node, op->issued_ns, op->keyspace, op->kind == CAKE__OP_SCAN || op->parts > 0 ? CAKE__ANY_KEY : op->keys[0],
+        is_local ? CAKE_NONE : (cake_consistency_t)op->level);
+    switch (err) {
     case CAKE_ENOTENOUGHNODES:
         return cake__waive(trial, "error-with-too-few-replicas", has_too_few_replicas(op)) ||
-               cake__excuse_store_unavailable(trial, op->issued_ns);
-    case CAKE_ECONSISTENCY:
-    case CAKE_ENOTJOINED:
-    case CAKE_ECLOSED:
-    case CAKE_ETIMEDOUT:
-        return cake__excuse_store_unavailable(trial, op->issued_ns);
+               cake__excuse_store_unavailable(&needs);
     case CAKE_ECONFLICT:
         return op->has_condition;
-    case CAKE_EDUPLICATE: /* the first node with an id is refused if the second was taken for it */
-        return cake__excuse_error(trial, CAKE__BY_DUPLICATE, op->issued_ns);
-    case CAKE_EDRIFT:
-        return cake__excuse_error(trial, CAKE__BY_CLOCK, op->issued_ns);
-    case CAKE_EIO:
-    case CAKE_ENOSPC:
-        return cake__excuse_error(trial, CAKE__BY_DISK, op->issued_ns);
-    case CAKE_ENOMEM:
-        return cake__excuse_error(trial, CAKE__BY_ALLOC, op->issued_ns);
     case CAKE_EBUSY:
         /* A voter of a shard rejects a forwarded request that arrives after its deadline. */
-        return (trial->plan.pending_bytes != 0 || trial->shards != NULL) &&
-               cake__excuse_store_unavailable(trial, op->issued_ns);
+        return (trial->plan.pending_bytes != 0 || trial->shards != NULL) && cake__excuse_store_unavailable(&needs);
     case CAKE_EUNCERTAIN: /* While a keyspace changes its replica count, only some shards may reach a level. */
         return is_write(op) && !cake__has_run_locally(op) &&
                (cake__waive(trial, "error-with-too-few-replicas", op->parts > 0 && has_too_few_replicas(op)) ||
-                cake__excuse_store_unavailable(trial, op->issued_ns));
+                cake__excuse_store_unavailable(&needs));
     case CAKE_EVERSION:
-        return op->has_barrier && cake__excuse_old_version(trial, op->issued_ns);
+        return op->has_barrier && cake__excuse_old_version(&needs);
     default:
-        return false;
+        return cake__excuse_store_error(&needs, err);
     }
 }
 
@@ -344,6 +332,8 @@ static void draw_op(cake__trial_t *trial, cake__op_t *op)
         op->kind = chance < trial->plan.delete_share ? CAKE__OP_DEL : CAKE__OP_PUT;
     op->level = (uint8_t)draw_level(trial);
     op->keyspace = (uint16_t)cake__below(trial, CAKE__TRIAL_DRAW_CLIENTS, trial->plan.keyspaces);
+    if (has_too_few_replicas(op) && cake__below(trial, CAKE__TRIAL_DRAW_CLIENTS, 8) != 0) /* It can only fail. */
+        op->level = CAKE_QUORUM;
     uint32_t items = 1;
     if (!is_read && cake__below(trial, CAKE__TRIAL_DRAW_CLIENTS, 100) < trial->plan.many_share)
         items = 2 + (uint32_t)cake__below(trial, CAKE__TRIAL_DRAW_CLIENTS, CAKE__OP_ITEMS_MAX - 1);
@@ -748,6 +738,7 @@ static void on_client(void *arg)
         return; /* the chaos ends as soon as a waiting thread goes on */
     uint64_t left_ns = trial->chaos_ends_ns - now_ns;
     unsigned burst = cake__below(trial, CAKE__TRIAL_DRAW_CLIENTS, 20) == 0 ? 8 : 1;
+    burst *= 1 + (unsigned)cake__below(trial, CAKE__TRIAL_DRAW_CLIENTS, trial->plan.crowd);
     bool is_of_one = cake__below(trial, CAKE__TRIAL_DRAW_ADDED, 2) == 0; /* so that they go into one batch */
     cake__trial_node_t *node = NULL;
     uint64_t mean_ns = left_ns / (trial->writes_left + 1) * burst;

@@ -7,6 +7,7 @@
  * Starting a node waits at gates, in an event of the scenario. Other events run meanwhile, but none of them crashes,
  * stops or pauses a host that is starting. */
 #include "node/node.h"
+#include "sim/env/faults.h"
 #include "sim/workloads/groups.h"
 #include "sim/workloads/registers.h"
 #include "sim/signals.h"
@@ -137,8 +138,7 @@ static int start_node(cake__trial_node_t *node, bool with_seeds)
     if (err != 0)
         cake__disk_crash(&node->disk, false); /* the store has not taken it */
     if (err == 0) {
-        /* Half of the seeds free expired values as a backend with a size limit does. Simulated disks never block. */
-        node->store->releases->is_enabled |= trial->seed % 2 == 0;
+        node->store->releases->is_enabled |= cake__frees_expired_values(trial);
         cake__check_counted(node);
         cake__store_shards_open(node);
     }
@@ -244,6 +244,7 @@ void cake__node_crash(cake__trial_node_t *node, cake__crash_t how)
                   how == CAKE__CRASH_SILENT  ? " together with its machine"
                   : how == CAKE__CRASH_RESET ? ", its connections are reset"
                                              : "");
+    cake__host_record_fault(node->host, CAKE__FAULT_HOST); /* The clients of the node fail before its host does. */
     cake__check_heap(node, false);
     if (node->state == CAKE__IS_UP) {
         node->is_upgraded = draw_upgrade(node);
@@ -311,7 +312,7 @@ void cake__node_impersonate(cake__trial_node_t *node)
     cake_storage_t *storage;
     cake_addr_t addr;
     trial->impostor = cake__world_add_host(trial->world);
-    trial->is_impostor_starting = true;
+    trial->is_impostor_starting = node->had_duplicate = true;
     cake__host_addr(trial->impostor, CAKE__TRIAL_PORT, &addr);
     cake_addr_format(&addr, address);
     memcpy(trial->impostor_address, address, sizeof address);
@@ -460,7 +461,7 @@ void cake__node_replace(cake__trial_node_t *old)
     cake__trial_t *trial = old->trial;
     cake__trial_node_t *node = new_node(trial, old->id);
     node->starts = old->starts; /* starting adds one, so runs of the two processes differ */
-    node->has_lost_disk = true;
+    node->has_lost_disk = node->had_duplicate = old->had_duplicate = true;
     trial->nodes[old->id - 1] = node;
     trial->replaced = old;
     memcpy(trial->impostor_address, old->address, sizeof old->address);

@@ -86,32 +86,12 @@ void cake__pending_drop(cake__pending_t *pending)
     *pending = (cake__pending_t){0};
 }
 
-/* ---- hanging ------------------------------------------------------------------------------------------------------*/
-
-static void go_on(void *arg)
-{
-    cake__disk_t *disk = arg;
-    cake_env_t *env = cake__host_env(disk->node->host);
-    env->ops->gate_open(env, &disk->goes_on);
-    disk->is_hanging = false;
-    cake__world_record_fault(disk->trial->world, CAKE__FAULT_DISK);
-}
-
-void cake__disk_hang(cake__disk_t *disk, uint64_t duration_ns)
-{
-    cake__world_t *world = disk->trial->world;
-    cake_env_t *env = cake__host_env(disk->node->host);
-    env->ops->gate_init(env, &disk->goes_on);
-    disk->is_hanging = true;
-    cake__world_at(world, cake__world_now_ns(world) + duration_ns, go_on, disk);
-}
-
-/* Waits while the disk hangs. Called on a lane's thread: the loop may never wait for a disk. */
-static void wait_for(cake__disk_t *disk)
+/* The simulated lanes wait for a hung disk, and the event loop must not use that disk at all. */
+static void check_thread(const cake__disk_t *disk)
 {
     cake_env_t *env = cake__host_env(disk->node->host);
-    if (disk->is_hanging)
-        env->ops->gate_wait(env, &disk->goes_on);
+    if (env != NULL && cake__host_is_disk_hung(disk->node->host) && !cake__frees_expired_values(disk->trial))
+        CAKE_ASSERT(!env->ops->on_loop(env));
 }
 
 /* ---- writing ------------------------------------------------------------------------------------------------------*/
@@ -261,12 +241,12 @@ static int disk_write(cake_storage_t *storage, const cake_batch_t *batch)
 {
     cake__disk_t *disk = disk_of(storage);
     CAKE_ASSERT(disk->is_open && batch->lane < disk->lane_count);
-    wait_for(disk);
+    check_thread(disk);
     int err = write_or_refuse(disk, batch);
     for (size_t i = 0; err == CAKE_ENOSPC && i < batch->write_count; i++)
         cake__note_full_disk(disk->trial, &batch->writes[i]);
     if (err != 0)
-        cake__world_record_fault(disk->trial->world, CAKE__FAULT_DISK);
+        cake__host_record_fault(disk->node->host, CAKE__FAULT_DISK);
     disk->is_refusing[batch->lane] = err != 0;
     disk->batches[batch->lane] += err == 0;
     return err;
@@ -285,12 +265,12 @@ static int read_error(cake__disk_t *disk)
 {
     cake__trial_t *trial = disk->trial;
     CAKE_ASSERT(disk->is_open);
-    wait_for(disk);
+    check_thread(disk);
     if (trial->disks_hold || !disk->may_fail ||
         !cake__chance(trial, CAKE__TRIAL_DRAW_DISK, trial->plan.read_error_rate))
         return 0;
     trial->result->disk_errors++;
-    cake__world_record_fault(trial->world, CAKE__FAULT_DISK);
+    cake__host_record_fault(disk->node->host, CAKE__FAULT_DISK);
     disk->read_error_end_ns = cake__world_now_ns(trial->world) + 1;
     cake__note_of(disk->node, CAKE__MARK_EVENT, "a read fails");
     return CAKE_EIO;
@@ -469,8 +449,11 @@ void cake__disk_new(cake__trial_t *trial, cake__trial_node_t *node)
 {
     const cake_sim_workload_t *workload = trial->options.workload;
     cake__disk_t *disk = &node->disk;
-    *disk = (cake__disk_t){
-        .ops = disk_ops, .trial = trial, .node = node, .lane_count = trial->plan.lanes, .may_fail = true};
+    *disk = (cake__disk_t){.ops = disk_ops,
+                           .trial = trial,
+                           .node = node,
+                           .lane_count = trial->plan.lanes,
+                           .may_fail = !trial->plan.has_single_faults};
     disk->base.ops = &disk->ops;
     disk->ops.flags |= trial->plan.has_fetches ? CAKE_STORAGE_FETCHES : 0;
     disk->is_empty = true;

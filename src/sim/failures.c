@@ -2,7 +2,7 @@
  * and clients on all nodes write and read at every level, at once and some time later. Checker "failures": a level that
  * can do without what has failed is reached in the time of one call; any other call says that it was not. Then the
  * failure is mended, and a last round follows. */
-#include "sim/sim.h"
+#include "sim/chaos.h"
 #include "sim/workloads/store_shards.h"
 
 #include <stdio.h>
@@ -154,7 +154,7 @@ static void begin(failure_t *failure, cake__trial_node_t *node)
         cake__host_pause(node->host);
         break;
     case DISK_HANGS:
-        cake__disk_hang(&node->disk, call_ns(trial) + below(trial, 10000) * CAKE_NS_PER_MS);
+        cake__hang_disk_for(node, call_ns(trial) / CAKE_NS_PER_MS + below(trial, 10000));
         break;
     case DISK_IS_FULL:
         node->disk.is_full = true;

@@ -167,7 +167,7 @@ static bool fails(cake__files_t *files, double rate, const char *what, const cha
     if (trial->disks_hold || !files->disk->may_fail || !cake__chance(trial, CAKE__TRIAL_DRAW_DISK, rate))
         return false;
     trial->result->disk_errors++;
-    cake__world_record_fault(trial->world, CAKE__FAULT_DISK);
+    cake__host_record_fault(files->disk->node->host, CAKE__FAULT_DISK);
     const char *slash = strrchr(path, '/');
     cake__note_of(files->disk->node, CAKE__MARK_EVENT, "%s %s fails", what, slash != NULL ? slash + 1 : path);
     return true;
@@ -180,7 +180,7 @@ static void *resize(void *ctx, void *data, size_t size)
     double rate = trial->plan.net.alloc_fail_rate;
     bool may_fail = rate > 0 && trial->is_chaotic && files->disk->may_fail && !files->is_off;
     if (size > 0 && may_fail && cake__chance(trial, CAKE__TRIAL_DRAW_DISK, rate)) {
-        cake__world_record_fault(trial->world, CAKE__FAULT_ALLOC);
+        cake__host_record_fault(files->disk->node->host, CAKE__FAULT_ALLOC);
         return NULL;
     }
     if (size > 0)

@@ -37,8 +37,7 @@ static void publish(cake__trial_node_t *node)
         node->published[name] = number;
     else if (err == CAKE_ENOTFOUND && is_taken_back && node->published[name] == 0)
         return;
-    else if (err != CAKE_ECLOSED &&
-             (err != CAKE_ENOMEM || !cake__excuse_error(trial, CAKE__BY_ALLOC, cake__world_now_ns(trial->world))))
+    else if (err != CAKE_ECLOSED && !cake__excuse_no_memory(node, cake__world_now_ns(trial->world), err))
         cake__violation(trial, "published", "node %u cannot publish: %s", node->id, cake_err_name(err));
 }
 

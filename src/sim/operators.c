@@ -81,7 +81,7 @@ void cake__node_up_and_wait(cake__trial_node_t *node)
         if (err == 0)
             check_waited(node, &expected);
         else if (err != CAKE_ETIMEDOUT && err != CAKE_ECLOSED && !is_refused &&
-                 (err != CAKE_ENOMEM || !cake__excuse_error(trial, CAKE__BY_ALLOC, node->started_ns)))
+                 !cake__excuse_no_memory(node, node->started_ns, err))
             cake__violation(trial, "answers", "waiting for other nodes failed with %s", cake_err_name(err));
     }
     cake__free(&cake__libc_alloc, expected.had);

@@ -298,7 +298,7 @@ int cake_sim_draw_svg(uint64_t seed, const cake_sim_options_t *options, FILE *ou
     cake_sim_result_t *own = result != NULL ? NULL : cake__sim_alloc(sizeof *own);
     cake__picture_t *picture = cake__sim_alloc(sizeof *picture);
     picture->out = out;
-    int err = cake__sim_run(seed, options, result != NULL ? result : own, picture);
+    int err = cake__sim_run(seed, options, result != NULL ? result : own, picture, NULL);
     if (err == 0 && (fflush(out) != 0 || ferror(out) != 0))
         err = CAKE_EIO;
     cake__free(&cake__libc_alloc, picture);

@@ -5,6 +5,10 @@
 
 #include <stdio.h>
 
+#define OVERLAPPING_ONE_IN 4u    /* Of this many runs, one has overlapping faults instead of single faults. */
+#define CROWD              8u    /* A run with single faults has this many times as many clients. */
+#define CROWDED_WRITES     2400u /* Such a run has this number of writes by default. */
+
 static uint64_t below(cake__trial_t *trial, uint64_t bound)
 {
     return cake__below(trial, CAKE__TRIAL_DRAW_PLAN, bound);
@@ -54,7 +58,7 @@ static void draw_net(cake__trial_t *trial)
 {
     cake__faults_t *net = &trial->plan.net;
     trial->plan.latency_max_ns = (1 + below(trial, 2)) * CAKE_NS_PER_MS;
-    if (is_on(trial, CAKE_SIM_DELAY))
+    if (is_on(trial, CAKE_SIM_DELAY) && !trial->plan.has_single_faults)
         trial->plan.latency_max_ns = between(trial, 5, 200) * CAKE_NS_PER_MS;
     net->loss_rate = is_on(trial, CAKE_SIM_LOSS) ? rate(trial, 0.3) : 0;
     net->duplicate_rate = is_on(trial, CAKE_SIM_DUPLICATE) ? rate(trial, 0.3) : 0;
@@ -95,6 +99,19 @@ static void draw_hosts(cake__trial_t *trial)
     plan->write_error_rate = is_on(trial, CAKE_SIM_DISK_ERROR) ? rate(trial, 0.05) : 0;
     plan->read_error_rate = is_on(trial, CAKE_SIM_DISK_ERROR) ? rate(trial, 0.02) : 0;
     plan->ambiguous_share = below(trial, 3) == 0 ? 0 : (double)below(trial, 100) / 100;
+}
+
+/* In half of the runs with wrong clocks, the offset and the drift of a clock add up to less than a second. */
+static void draw_gray_failures(cake__trial_t *trial)
+{
+    cake__plan_t *plan = &trial->plan;
+    const uint32_t hang_ms = 4000 + (uint32_t)cake__below(trial, CAKE__TRIAL_DRAW_GRAY, 16000);
+    plan->hang_ms = is_on(trial, CAKE_SIM_LANE) ? hang_ms : 0;
+    plan->gray_len_ms = 500 + (uint32_t)cake__below(trial, CAKE__TRIAL_DRAW_GRAY, 7500);
+    if (cake__below(trial, CAKE__TRIAL_DRAW_GRAY, 2) == 0) {
+        plan->clock_offset_ms = plan->clock_offset_ms * 9 / 100;
+        plan->clock_drift_ppm /= 20;
+    }
 }
 
 uint64_t cake__plan_hole_age_ms(uint32_t kinds)
@@ -150,6 +167,8 @@ static void draw_nodes(cake__trial_t *trial)
     trial->plan.unpacked = may_pack ? 0 : unpacked;
     if (cake__below(trial, CAKE__TRIAL_DRAW_SHAPE, 8) == 0 && trial->has_default_writes)
         trial->options.writes /= 8; /* so few that work in the background gets done between them */
+    else if (trial->has_default_writes && trial->plan.has_single_faults)
+        trial->options.writes = CROWDED_WRITES;
     trial->plan.all_have_seeds = cake__below(trial, CAKE__TRIAL_DRAW_SHAPE, 4) == 0;
     if (trial->options.storage == CAKE_SIM_STORAGE_DRAWN)
         trial->options.storage = has_files ? CAKE_SIM_STORAGE_SQLITE : CAKE_SIM_STORAGE_MEMORY;
@@ -250,13 +269,25 @@ static void draw_wipes(cake__trial_t *trial)
     plan->queue_bytes = 500 + (uint32_t)cake__below(trial, CAKE__TRIAL_DRAW_WIPES, 2000);
 }
 
+/* The tests of users may rely on overlapping faults to find a bug within a given number of seeds. */
+static bool draws_single_faults(cake__trial_t *trial)
+{
+    const bool is_built_in = trial->options.workload == NULL || has_merging_workload(trial) || trial->shards != NULL ||
+                             cake__has_group_workload(trial) || cake__has_consistent_workload(trial);
+    return cake__below(trial, CAKE__TRIAL_DRAW_GRAY, OVERLAPPING_ONE_IN) != 0 && is_built_in &&
+           !trial->options.force_faults;
+}
+
 void cake__plan_draw(cake__trial_t *trial)
 {
     trial->plan.load_one_in = 4;
+    trial->plan.has_single_faults = draws_single_faults(trial);
+    trial->plan.crowd = trial->plan.has_single_faults ? CROWD : 1;
     draw_kinds(trial);
     bool has_wipes = draws_wipes(trial);
     draw_net(trial);
     draw_hosts(trial);
+    draw_gray_failures(trial);
     draw_work(trial);
     draw_nodes(trial);
     draw_added(trial);
@@ -313,6 +344,8 @@ void cake__plan_print(const cake__trial_t *trial, char *out, size_t size)
            plan->has_kinds ? " all data types," : "", plan->has_fetches ? " fetches," : "",
            plan->follower_credit > 0 ? " followers," : "", plan->unpacked != 0 ? " nodes that do not compress," : "",
            plan->condition_share > 0 ? " writes with conditions," : "");
+    if (plan->has_single_faults)
+        append(out, size, " single faults,");
     if (plan->has_redis)
         append(out, size, " Redis clients,");
     if (trial->scenes != NULL) {
@@ -338,6 +371,7 @@ void cake__plan_print(const cake__trial_t *trial, char *out, size_t size)
     append_rate(out, size, "failed writes", plan->write_error_rate);
     append_rate(out, size, "failed reads", plan->read_error_rate);
     append_mean(out, size, "full disk", plan->full_ms);
+    append_mean(out, size, "hung or slow disk", plan->hang_ms);
     append_mean(out, size, "partition", plan->partition_ms);
     append_mean(out, size, "pause", plan->pause_ms);
     append_mean(out, size, "slow host", plan->slow_ms);

@@ -148,12 +148,11 @@ static unsigned shrink(uint64_t seed, cake_sim_options_t *options, cake_sim_resu
 {
     shrinking_t shrinking = {options, result, 1, runs_max};
     bool has_shrunk = true;
-    options->writes = options->writes != 0 || options->workload != NULL ? options->writes : 500;
     options->steps = options->steps != 0 ? options->steps : 200;
     options->seconds = options->seconds != 0 ? options->seconds : 60;
     if (options->faults == 0)
         options->faults = CAKE_SIM_ALL;
-    if (cake_sim_run(seed, options, result) != 0 || result->ok)
+    if (cake__sim_run(seed, options, result, NULL, &options->writes) != 0 || result->ok)
         return 1;
     options->nodes = result->nodes;
     options->storage = result->storage;

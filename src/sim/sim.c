@@ -194,7 +194,7 @@ static void free_trial(cake__trial_t *trial)
 
 int cake_sim_run(uint64_t seed, const cake_sim_options_t *options, cake_sim_result_t *result)
 {
-    return result == NULL ? CAKE_EINVAL : cake__sim_run(seed, options, result, NULL);
+    return result == NULL ? CAKE_EINVAL : cake__sim_run(seed, options, result, NULL, NULL);
 }
 
 /* libdatacake-sim has internals of libdatacake in it, and reads its structs. */
@@ -208,7 +208,8 @@ int cake__sim_check_core(void)
     return CAKE_EVERSION;
 }
 
-int cake__sim_run(uint64_t seed, const cake_sim_options_t *options, cake_sim_result_t *result, cake__picture_t *picture)
+int cake__sim_run(uint64_t seed, const cake_sim_options_t *options, cake_sim_result_t *result, cake__picture_t *picture,
+                  uint32_t *writes)
 {
     *result = (cake_sim_result_t){.seed = seed};
     if (cake__sim_check_core() != 0)
@@ -232,6 +233,8 @@ int cake__sim_run(uint64_t seed, const cake_sim_options_t *options, cake_sim_res
     cake__store_shards_plan(trial);
     result->nodes = trial->options.nodes;
     result->storage = trial->options.storage;
+    if (writes != NULL)
+        *writes = trial->options.writes;
     cake__plan_print(trial, result->faults, sizeof result->faults);
     cake__note(trial, "seed %llu: %s", (unsigned long long)seed, result->faults);
     size_t places = (size_t)trial->plan.keyspaces * trial->plan.keys;

@@ -2,6 +2,8 @@
  *
  *   sim.c        one seed, from beginning to end         plan.c       which faults a seed has, and how often
  *   cluster.c    nodes: start, stop, crash, replace      chaos.c      lets the faults happen
+ *   single_faults.c  one fault at a time                 gray.c       faults of the disks and clocks of live nodes
+ *   needs.c      the nodes that a request depends on     waivers.c    which errors a fault explains
  *   disk.c       storages that survive their host        files.c      SQLite on a disk that fails
  *   backup.c     copies of disks, and starts with them   fetches.c    storages that ask the node of origin
  *   clients.c    reads and writes, and their answers     calls.c      calls between the nodes
@@ -60,15 +62,17 @@ typedef struct cake__streaming cake__streaming_t;
 /* ---- plan.c: what a seed draws ------------------------------------------------------------------------------------*/
 
 typedef struct cake__plan {
-    uint32_t kinds; /* CAKE_SIM_... that are on */
+    uint32_t kinds;         /* CAKE_SIM_... that are on */
+    bool has_single_faults; /* The faults come one at a time (single_faults.c), and the clients are busy. */
+    uint32_t crowd;         /* The clients are this many times as numerous as among overlapping faults. */
     cake__faults_t net;
     uint64_t latency_max_ns;
     uint64_t clock_offset_ms, clock_drift_ppm;
     /* mean time between two faults of a kind, in the whole cluster, in ms; 0: never */
     uint32_t partition_ms, pause_ms, slow_ms, crash_ms, stop_ms, jump_ms, disk_loss_ms, join_ms, absence_ms, double_ms,
-        full_ms, backup_ms, replace_ms;
+        full_ms, backup_ms, replace_ms, hang_ms;
     uint32_t partition_shapes; /* bits of cake__shape */
-    uint32_t partition_len_ms, pause_len_ms, down_len_ms, full_len_ms;
+    uint32_t partition_len_ms, pause_len_ms, down_len_ms, full_len_ms, gray_len_ms;
     double write_error_rate, read_error_rate, ambiguous_share;
     /* the workload */
     uint32_t keys, keyspaces, lanes;
@@ -134,9 +138,8 @@ typedef struct cake__disk {
     uint64_t read_error_end_ns; /* The last failed read happened just before this time. It is 0 if none has failed. */
     uint32_t generation;        /* counts losses */
     bool may_fail;
-    bool is_full;    /* for a while: refuses all batches */
-    bool is_hanging; /* for a while: no call to it ends */
-    cake_gate_t goes_on;
+    bool is_full;      /* for a while: refuses all batches */
+    uint64_t heals_ns; /* A gray failure of the disk ends at this time. The value is 0 if there is none. */
     bool is_refusing[CAKE__TRIAL_LANES_MAX]; /* the last batch of this run failed */
     uint64_t batches[CAKE__TRIAL_LANES_MAX]; /* that were written */
     struct cake__backup *backup;             /* or NULL */
@@ -155,7 +158,6 @@ void cake__disk_lose(cake__disk_t *disk);
 int cake__disk_open(cake__disk_t *disk); /* draws which refused batches turn up; returns the storage's error */
 void cake__disk_crash(cake__disk_t *disk, bool with_power); /* the process is gone; with_power: its machine, too */
 bool cake__stamp_is_above(const cake__stamp_t *a, const cake__stamp_t *b);
-void cake__disk_hang(cake__disk_t *disk, uint64_t duration_ns); /* calls wait; its node may not die meanwhile */
 void cake__disk_damage(cake__disk_t *disk, uint32_t keyspace, uint32_t key); /* erases the row behind the store */
 /* Whether the last batch of the key's lane failed, and how many were written there. */
 bool cake__disk_is_refusing(cake__disk_t *disk, uint32_t keyspace, uint32_t key, uint64_t *batches);
@@ -203,6 +205,10 @@ struct cake__trial_node {
     cake__process_state_t state;
     bool is_paused, is_slow, has_lost_disk;
     bool is_out_of_service; /* An operator has stopped or removed the node, so nothing restarts or checks it. */
+    bool had_duplicate;     /* A second process has had the ID of this node. */
+    bool lacks_data;        /* The node was removed while it was down, or a catastrophe has damaged its log. */
+    bool is_drained;        /* An operator has begun to remove the node while it was running. */
+    uint64_t settled_ns; /* At this time, a procedure has removed the node or replaced its disk. It is 0 until then. */
     /* This is the number of client operations that had begun before the node last lost its disk. */
     uint32_t ops_before_disk_loss;
     uint32_t starts;
@@ -441,7 +447,10 @@ void cake__votes_free(struct cake__votes *votes);
 
 void cake__chaos_start(cake__trial_t *trial);
 void cake__chaos_free(cake__trial_t *trial);
-/* The next three functions inject a fault at a critical moment of a workload, if the run has that kind of fault. */
+/* Returns whether a fault may begin now. A run with single faults first needs a healthy stretch. */
+bool cake__is_fault_due(const cake__trial_t *trial);
+/* The next three functions inject a fault at a critical moment of a workload, if the run has that kind of fault and a
+ * fault is due. */
 void cake__chaos_isolate(cake__trial_node_t *node, uint64_t duration_ms);
 void cake__chaos_crash(cake__trial_node_t *node);
 void cake__chaos_pause(cake__trial_node_t *node, uint64_t duration_ms);
@@ -577,6 +586,7 @@ typedef enum cake__trial_draw {
     CAKE__TRIAL_DRAW_GROUPS,
     CAKE__TRIAL_DRAW_SHARDS,
     CAKE__TRIAL_DRAW_SETTINGS,
+    CAKE__TRIAL_DRAW_GRAY,
     CAKE__TRIAL_DRAW_COUNT
 } cake__trial_draw_t;
 
@@ -609,8 +619,9 @@ struct cake_sim {
     bool disks_hold;             /* the cluster is forming: disks do not fail yet */
     struct cake__scenes *scenes; /* scenes.h; NULL: this run has chaos */
     uint64_t chaos_ends_ns, calm_since_ns;
-    uint32_t chaos_starts;   /* The faults have started this many times. */
-    cake__list_t happenings; /* of chaos.c, to come */
+    uint32_t chaos_starts;                     /* The faults have started this many times. */
+    cake__list_t happenings;                   /* of chaos.c, to come */
+    struct cake__single_faults *single_faults; /* The pointer is NULL until such faults begin. */
 
     cake__op_t **ops;
     uint32_t op_count, op_capacity;
@@ -690,6 +701,12 @@ static inline cake__trial_node_t *cake__draw_member(cake__trial_t *trial, cake__
     }
 }
 
+/* Half of the seeds free expired values as the in-memory backend does, which reads those values on the event loop. */
+static inline bool cake__frees_expired_values(const cake__trial_t *trial)
+{
+    return trial->seed % 2 == 0;
+}
+
 /* Returns whether the options ask for catastrophes. Only a run with an operator has one. */
 static inline bool cake__has_catastrophe(const cake__trial_t *trial)
 {
@@ -737,8 +754,9 @@ void cake__picture_mark(cake__trial_t *trial, uint32_t row, cake__mark_t mark, c
 void cake__picture_flight(void *trial, uint32_t from, uint32_t to, uint64_t arrives_ns, size_t bytes, bool is_stream);
 void cake__picture_end(cake__trial_t *trial); /* draws what was gathered; before the trial goes */
 int cake__sim_check_core(void); /* CAKE_EVERSION, said why on standard error: libdatacake is of another version */
-int cake__sim_run(uint64_t seed, const cake_sim_options_t *options, cake_sim_result_t *result,
-                  cake__picture_t *picture); /* sim.c */
+/* This function is in sim.c. Unless `writes` is NULL, it receives the number of writes that the seed has drawn. */
+int cake__sim_run(uint64_t seed, const cake_sim_options_t *options, cake_sim_result_t *result, cake__picture_t *picture,
+                  uint32_t *writes);
 
 cake_log_t cake__trace_log(cake__trial_t *trial);
 

@@ -19,6 +19,7 @@ struct cake__streaming {
     uint64_t number, asked_ns, timeout_ms;
     size_t size, sent, received;
     const cake__trial_node_t *from;
+    uint16_t to;
     uint32_t starts; /* of the node that asks */
     bool is_done, was_disturbed, was_canceled;
     uint32_t runs; /* of the handler */
@@ -154,6 +155,7 @@ static void on_data(void *arg, cake_slice_t data)
 
 static bool is_expected(const cake__streaming_t *streaming, int err)
 {
+    const cake__needs_t needs = cake__needs_of_call(streaming->from, streaming->asked_ns, streaming->to);
     switch (err) {
     case 0:
         return streaming->received == streaming->size && streaming->runs == 1;
@@ -164,9 +166,9 @@ static bool is_expected(const cake__streaming_t *streaming, int err)
     case CAKE_ECLOSED:
     case CAKE_EUNAVAILABLE:
     case CAKE_EBUSY:
-        return cake__excuse_unavailable(streaming->trial, streaming->asked_ns);
+        return cake__excuse_unavailable(&needs);
     default:
-        return err == CAKE_ENOMEM && cake__excuse_error(streaming->trial, CAKE__BY_ALLOC, streaming->asked_ns);
+        return err == CAKE_ENOMEM && cake__excuse_error(&needs, CAKE__BY_ALLOC);
     }
 }
 
@@ -234,7 +236,7 @@ static void ask(void *arg)
     if (node->state != CAKE__IS_UP)
         return;
     cake__streaming_t *streaming = new_streaming(trial, node);
-    uint16_t to = trial->nodes[below(trial, trial->node_count)]->id;
+    streaming->to = trial->nodes[below(trial, trial->node_count)]->id;
     uint64_t cancel_ms = below(trial, 4) == 0 ? below(trial, 1000) : CAKE_NO_TIMEOUT;
     cake_call_options_t options = CAKE_CALL_OPTIONS_INIT;
     char number[24];
@@ -243,7 +245,7 @@ static void ask(void *arg)
     options.timeout_ms = streaming->timeout_ms;
     options.headers = &header;
     options.header_count = 1;
-    if (cake_node_channel(node->node, to, &channel) != 0 ||
+    if (cake_node_channel(node->node, streaming->to, &channel) != 0 ||
         cake_channel_stream(channel, "/" SERVICE "/echo", &options, &events, on_done, streaming, &streaming->call) != 0)
         return;
     streaming->is_done = false;

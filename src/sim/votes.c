@@ -21,7 +21,7 @@ static bool fails(const cake__votes_t *votes, double rate)
     bool does = !trial->disks_hold && votes->disk->may_fail && cake__chance(trial, CAKE__TRIAL_DRAW_REGISTERS, rate);
     trial->result->disk_errors += does;
     if (does)
-        cake__world_record_fault(trial->world, CAKE__FAULT_DISK);
+        cake__host_record_fault(votes->disk->node->host, CAKE__FAULT_DISK);
     return does;
 }
 
@@ -61,7 +61,7 @@ static int votes_write(cake_storage_t *storage, const cake_batch_t *batch)
     for (size_t i = 0; votes == votes->disk->votes && i < batch->write_count; i++)
         check_lease(trial, batch->writes[i].value);
     if (votes->disk->is_full)
-        cake__world_record_fault(trial->world, CAKE__FAULT_DISK);
+        cake__host_record_fault(votes->disk->node->host, CAKE__FAULT_DISK);
     if (votes->disk->is_full && !has_reserve(votes))
         return CAKE_ENOSPC;
     if (!fails(votes, trial->plan.write_error_rate)) {
@@ -138,7 +138,7 @@ static int votes_metas(cake_storage_t *storage, unsigned lane, cake_slice_t pref
                                  .free_bytes = votes->disk->is_full ? 0 : DISK_BYTES / 2,
                                  .path = "disk"};
     if (votes->disk->is_full)
-        cake__world_record_fault(votes->disk->trial->world, CAKE__FAULT_DISK);
+        cake__host_record_fault(votes->disk->node->host, CAKE__FAULT_DISK);
     if (has_reserve(votes) && cake__space_is_asked(prefix))
         return cake__space_answer(&space, fn, arg);
     cake_storage_t *kept = to_read(storage);

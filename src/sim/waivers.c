@@ -21,47 +21,91 @@ bool cake__waive_second_group(const cake__trial_t *trial)
     return cake__waive(trial, "unchecked-second-group", cake__may_groups_form_twice(trial));
 }
 
-/* The world has no disks, and does not know which hosts the cluster still needs. */
-static bool is_any_member_affected(const cake__trial_t *trial, cake__fault_class_t fault)
+/* ---- Causes ------------------------------------------------------------------------------------------------------ */
+
+static uint64_t earlier_by(const cake__needs_t *needs, uint64_t duration_ns)
 {
-    for (uint32_t i = 0; i < trial->node_count; i++) {
-        const cake__trial_node_t *node = trial->nodes[i];
-        if (node->is_out_of_service && node->state != CAKE__IS_LEAVING)
-            continue;
-        if ((fault == CAKE__FAULT_DISK && (node->disk.is_full || node->disk.is_hanging)) ||
-            (fault == CAKE__FAULT_HOST && node->state != CAKE__IS_UP))
-            return true;
-    }
-    return false;
+    return needs->sent_ns - cake__min_u64(needs->sent_ns, duration_ns);
 }
 
-static unsigned find_causes(const cake__trial_t *trial, uint64_t since_ns)
+/* The world does not know which hosts the cluster still needs, or which disks are full. */
+static unsigned causes_on_node(const cake__needs_t *needs, const cake__trial_node_t *node)
 {
-    unsigned causes = 0;
-    for (cake__fault_class_t fault = 0; fault < CAKE__FAULT_CLASSES; fault++) {
-        if (cake__world_has_had_fault(trial->world, fault, since_ns) || is_any_member_affected(trial, fault))
-            causes |= 1u << fault;
-    }
-    if ((trial->plan.kinds & CAKE_SIM_DELAY) != 0) /* This latency applies from the start to the end of the run. */
-        causes |= CAKE__BY_DELAY;
-    if (trial->impostor_address[0] != '\0' || trial->replaced != NULL)
-        causes |= CAKE__BY_DUPLICATE;
-    if (cake__has_lost_disks(trial) || trial->result->forgotten > 0 ||
-        (trial->groups != NULL && trial->groups->has_lost_registers))
-        causes |= CAKE__BY_LOST_DATA;
+    const uint64_t since_ns = earlier_by(needs, cake__resumption_ns(node->trial));
+    const bool is_settled = node->settled_ns != 0 && node->settled_ns < since_ns;
+    if (node != needs->node && node->is_out_of_service && is_settled)
+        return 0;
+    const bool is_down = node->state != CAKE__IS_UP || node->is_out_of_service;
+    return (is_down || cake__host_has_had_fault(node->host, CAKE__FAULT_HOST, since_ns) ? CAKE__BY_HOST : 0) |
+           (node->disk.is_full || cake__host_has_had_fault(node->host, CAKE__FAULT_DISK, since_ns) ? CAKE__BY_DISK
+                                                                                                   : 0) |
+           (cake__host_has_had_fault(node->host, CAKE__FAULT_SKEW, since_ns) ? CAKE__BY_CLOCK : 0) |
+           (cake__host_has_had_fault(node->host, CAKE__FAULT_ALLOC, since_ns) ? CAKE__BY_ALLOC : 0) |
+           (node->had_duplicate ? CAKE__BY_DUPLICATE : 0) |
+           ((node->has_lost_disk || node->lacks_data) && !is_settled ? CAKE__BY_LOST_DATA : 0);
+}
+
+static unsigned causes_on_link(const cake__needs_t *needs, const cake__host_t *a, const cake__host_t *b)
+{
+    const uint64_t since_ns = earlier_by(needs, cake__resumption_ns(needs->node->trial));
+    return (cake__link_has_had_fault(a, b, CAKE__FAULT_NETWORK, since_ns) ? CAKE__BY_NETWORK : 0) |
+           (cake__link_has_had_fault(a, b, CAKE__FAULT_SILENT_BREAK, earlier_by(needs, CAKE__STALE_NS))
+                ? CAKE__BY_SILENT_BREAK
+                : 0);
+}
+
+/* A node also counts as failed if its link to an essential node has failed. */
+static unsigned causes_near_node(const cake__needs_t *needs, const cake__trial_node_t *node)
+{
+    unsigned causes = causes_on_node(needs, node) | causes_on_link(needs, node->host, needs->node->host);
+    for (uint64_t rest = needs->essential; rest != 0; rest &= rest - 1)
+        causes |= causes_on_link(needs, node->host, node->trial->nodes[__builtin_ctzll(rest)]->host);
     return causes;
 }
 
+static unsigned find_causes(const cake__needs_t *needs, unsigned wanted, unsigned tolerated)
+{
+    const cake__trial_t *trial = needs->node->trial;
+    unsigned decisive = causes_on_node(needs, needs->node), of_replicas = 0, failed_replicas = 0;
+    if (needs->client != NULL)
+        decisive |= causes_on_link(needs, needs->client, needs->node->host);
+    for (uint32_t i = 0; i < trial->node_count; i++) {
+        if (((needs->essential | needs->replicas) >> i & 1) == 0 || trial->nodes[i] == needs->node)
+            continue;
+        const unsigned causes = causes_near_node(needs, trial->nodes[i]) & wanted;
+        decisive |= (needs->essential >> i & 1) != 0 ? causes : 0;
+        of_replicas |= causes;
+        failed_replicas += causes != 0;
+    }
+    return (decisive & wanted) | (failed_replicas > tolerated ? of_replicas : 0);
+}
+
 /* If several causes apply, the first one in the order of cake__cause_t counts. */
-bool cake__excuse_error(const cake__trial_t *trial, unsigned causes, uint64_t sent_ns)
+static bool waive_causes(const cake__needs_t *needs, unsigned causes)
 {
     static const char *const names[] = {"error-after-host",      "error-after-network",  "error-after-disk",
-                                        "error-after-clock",     "error-after-alloc",    "error-after-delay",
+                                        "error-after-clock",     "error-after-alloc",    "error-on-stale-connection",
                                         "error-after-duplicate", "error-after-lost-data"};
     _Static_assert((1u << CAKE_COUNT_OF(names)) - 1 == CAKE__BY_ANY_FAULT, "each cause has a name");
-    const unsigned found = causes & find_causes(trial, sent_ns - cake__min_u64(sent_ns, CAKE__RECOVERY_NS));
-    return found != 0 && cake__waive(trial, names[__builtin_ctz(found)], true);
+    return causes != 0 && cake__waive(needs->node->trial, names[__builtin_ctz(causes)], true);
 }
+
+/* A node compares its clock with the clocks of all other nodes, even if the request does not need them. */
+bool cake__excuse_error(const cake__needs_t *needs, unsigned causes)
+{
+    unsigned found = find_causes(needs, causes, 0);
+    for (uint32_t i = 0; i < needs->node->trial->node_count; i++)
+        found |= causes_on_node(needs, needs->node->trial->nodes[i]) & causes & CAKE__BY_CLOCK;
+    return waive_causes(needs, found);
+}
+
+bool cake__excuse_no_memory(const cake__trial_node_t *node, uint64_t sent_ns, int err)
+{
+    const cake__needs_t needs = cake__needs_of_node(node, sent_ns);
+    return err == CAKE_ENOMEM && cake__excuse_error(&needs, CAKE__BY_ALLOC);
+}
+
+/* ---- Errors ------------------------------------------------------------------------------------------------------ */
 
 bool cake__may_be_overloaded(const cake__trial_t *trial)
 {
@@ -79,37 +123,75 @@ bool cake__lacks_first_voters(const cake__trial_t *trial)
 static bool is_before_first_voters(const cake__trial_t *trial, uint64_t sent_ns)
 {
     return cake__lacks_first_voters(trial) ||
-           (trial->registers != NULL && sent_ns < trial->registers->acceptors.formed_ns + CAKE__RECOVERY_NS);
+           (trial->registers != NULL && sent_ns < trial->registers->acceptors.formed_ns + cake__resumption_ns(trial));
 }
 
-static bool waive_silent_break(const cake__trial_t *trial, uint64_t sent_ns)
+/* A node that misses a group looks for it again after a pause, so it may find the rescued registers late. */
+static bool lacks_registers(const cake__trial_t *trial, uint64_t sent_ns)
 {
-    const uint64_t since_ns = sent_ns - cake__min_u64(sent_ns, CAKE__STALE_NS);
-    return cake__waive(trial, "error-on-stale-connection", cake__world_has_had_silent_break(trial->world, since_ns));
+    const cake__acceptors_t *acceptors = &trial->registers->acceptors;
+    return trial->groups != NULL && trial->groups->has_lost_registers &&
+           (acceptors->lost_count == acceptors->count || sent_ns < acceptors->changed_ns + CAKE__RECOVERY_NS);
 }
 
-bool cake__excuse_unavailable(const cake__trial_t *trial, uint64_t sent_ns)
+bool cake__excuse_unavailable(const cake__needs_t *needs)
 {
-    return cake__excuse_error(trial, CAKE__BY_ANY_FAULT, sent_ns) ||
-           cake__waive(trial, "error-at-first-start", is_before_first_voters(trial, sent_ns)) ||
-           waive_silent_break(trial, sent_ns);
+    const cake__trial_t *trial = needs->node->trial;
+    return waive_causes(needs, find_causes(needs, CAKE__BY_ANY_FAULT, needs->tolerated)) ||
+           cake__waive(trial, "error-on-removed-node", needs->node->is_drained) ||
+           cake__waive(trial, "error-at-first-start", is_before_first_voters(trial, needs->sent_ns)) ||
+           cake__waive(trial, "error-after-lost-registers",
+                       needs->uses_registers && lacks_registers(trial, needs->sent_ns));
 }
 
-bool cake__excuse_store_unavailable(const cake__trial_t *trial, uint64_t sent_ns)
+bool cake__excuse_store_unavailable(const cake__needs_t *needs)
 {
-    return cake__excuse_unavailable(trial, sent_ns) ||
+    const cake__trial_t *trial = needs->node->trial;
+    return cake__excuse_unavailable(needs) ||
            cake__waive(trial, "error-under-overload", cake__may_be_overloaded(trial));
 }
 
-bool cake__excuse_stale_connection(const cake__trial_t *trial, uint64_t sent_ns)
+bool cake__excuse_store_error(const cake__needs_t *needs, int err)
 {
-    return waive_silent_break(trial, sent_ns) || cake__excuse_error(trial, CAKE__BY_NETWORK, sent_ns);
+    switch (err) {
+    case CAKE_ENOTENOUGHNODES:
+    case CAKE_ECONSISTENCY:
+    case CAKE_ENOTJOINED:
+    case CAKE_ECLOSED:
+    case CAKE_ETIMEDOUT:
+    case CAKE_EBUSY:
+    case CAKE_EUNCERTAIN:
+        return cake__excuse_store_unavailable(needs);
+    case CAKE_EDUPLICATE: /* The first node with an ID is rejected if the second one was taken for it. */
+        return cake__excuse_error(needs, CAKE__BY_DUPLICATE);
+    case CAKE_EDRIFT:
+        return cake__excuse_error(needs, CAKE__BY_CLOCK);
+    case CAKE_EIO:
+    case CAKE_ENOSPC:
+        return cake__excuse_error(needs, CAKE__BY_DISK);
+    case CAKE_ENOMEM:
+        return cake__excuse_error(needs, CAKE__BY_ALLOC);
+    default:
+        return false;
+    }
+}
+
+/* ---- Facts about the run ----------------------------------------------------------------------------------------- */
+
+/* A new node needs some seconds to learn the versions of the others. At the start of a run, all nodes are new. */
+bool cake__may_miss_features(const cake__trial_t *trial)
+{
+    return trial->plan.has_versions || trial->result->joins + trial->result->disk_losses > 0 ||
+           cake__world_now_ns(trial->world) < 3 * CAKE__SECOND_NS;
 }
 
 /* The world records each start of a host as a fault, and the first nodes start at the time 0. */
 bool cake__has_had_any_fault(const cake__trial_t *trial)
 {
-    return find_causes(trial, 1) != 0;
+    bool has_had_fault = (trial->plan.kinds & CAKE_SIM_DELAY) != 0 || trial->result->forgotten > 0;
+    for (cake__fault_class_t fault = 0; fault < CAKE__FAULT_CLASSES; fault++)
+        has_had_fault |= cake__world_has_had_fault(trial->world, fault, 1);
+    return has_had_fault;
 }
 
 /* A removal raises the causal length of a replica above 1. A process that has exited may have been the only one to know

@@ -237,7 +237,9 @@ static bool is_surely_connected(const cake__pipeline_t *pipeline)
     const cake__trial_t *trial = pipeline->run->trial;
     const uint64_t sent_ns = pipeline->run->demands[pipeline->first]->sent_ns;
     return !pipeline->is_closed && pipeline->starts == pipeline->node->starts &&
-           !cake__waive(trial, "unchecked-last-messages", cake__world_has_had_silent_break(trial->world, sent_ns));
+           !cake__waive(
+               trial, "unchecked-last-messages",
+               cake__link_has_had_fault(pipeline->run->host, pipeline->node->host, CAKE__FAULT_SILENT_BREAK, sent_ns));
 }
 
 /* A sharded database orders only the messages of one slot. */

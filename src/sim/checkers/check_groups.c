@@ -107,7 +107,8 @@ static void start_incarnation(cake__observed_group_t *group, uint64_t incarnatio
     cake__map_free(&group->leaders);
     memset(group->states, 0, sizeof group->states);
     group->outdated_holders |= group->holders;
-    group->id = group->holders = group->commit_index = group->essential_nodes = group->rescued_term = 0;
+    group->id = group->holders = group->commit_index = group->essential_nodes = group->rescued_term =
+        group->leader_term = 0;
     group->may_be_deleted = false;
     group->incarnation = incarnation;
 }
@@ -154,7 +155,13 @@ static void on_replica(const cake_group_state_t *state, void *arg)
     group->holders |= node_bit(node->id);
     if (state->term >= group->rescued_term)
         group->commit_index = cake__max_u64(group->commit_index, state->commit_index);
-    group->essential_nodes |= find_essential_nodes(node, state->name);
+    const uint64_t essential = find_essential_nodes(node, state->name), now_ns = cake__world_now_ns(node->trial->world);
+    group->essential_nodes |= essential;
+    if (state->leader == node->id && state->term >= group->leader_term) {
+        group->leader_term = state->term;
+        cake__role_assign(&group->voters, voters, now_ns);
+        cake__role_assign(&group->essential, essential | node_bit(node->id), now_ns);
+    }
     if (state->leader != 0)
         check_leader(node->trial, group, state);
 }

@@ -310,11 +310,12 @@ static int check_place_patiently(cake__trial_node_t *node, uint32_t place, cake_
     cake__trial_t *trial = node->trial;
     const bool is_timeout_short = trial->plan.timeout_ms * CAKE_NS_PER_MS <= 8 * trial->plan.latency_max_ns;
     for (unsigned attempts = 1;; attempts++) {
-        const uint64_t now_ns = cake__world_now_ns(trial->world);
+        const uint64_t sent_ns = cake__world_now_ns(trial->world);
         const int err = check_place(node, place, shown);
-        if (err == CAKE_ENOTENOUGHNODES && attempts == 1 && cake__excuse_error(trial, CAKE__BY_NETWORK, now_ns))
+        const cake__needs_t needs = cake__kind_needs(node, sent_ns, place, CAKE_NONE);
+        if (err == CAKE_ENOTENOUGHNODES && attempts == 1 && cake__excuse_error(&needs, CAKE__BY_NETWORK))
             continue;
-        if (err != CAKE_ECONSISTENCY || !(cake__excuse_stale_connection(trial, now_ns) ||
+        if (err != CAKE_ECONSISTENCY || !(cake__excuse_error(&needs, CAKE__BY_NETWORK | CAKE__BY_SILENT_BREAK) ||
                                           cake__waive(trial, "error-after-delay", is_timeout_short && attempts < 4)))
             return err;
     }

@@ -227,6 +227,12 @@ static void describe_history(search_t *search)
     }
 }
 
+/* A shard ignores the time of a transaction if its own clock is far from that time. */
+static bool depends_on_clocks(const cake__episode_t *episode)
+{
+    return episode->compares_clocks && cake__world_has_had_fault(episode->run->trial->world, CAKE__FAULT_CLOCK, 0);
+}
+
 /* Most programs with an unknown outcome have not run, so the search admits one more of them in each pass. */
 static void check_episode(search_t *search, const cake__episode_t *episode)
 {
@@ -240,7 +246,8 @@ static void check_episode(search_t *search, const cake__episode_t *episode)
         rewind_to(search, 0);
         is_explained = complete_order(search, 0, (unsigned)unknowns);
     }
-    if (!is_explained && !cake__waive(episode->run->trial, "unchecked-episode", search->runs >= RUNS_MAX))
+    if (!is_explained && !cake__waive(episode->run->trial, "unchecked-episode", search->runs >= RUNS_MAX) &&
+        !cake__waive(episode->run->trial, "known-time-differs-between-shards", depends_on_clocks(episode)))
         (void)cake__demand_require(episode->run, episode->programs[0].number, false, search->problem);
 }
 

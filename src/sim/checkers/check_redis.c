@@ -72,6 +72,16 @@ static bool has_gone(const cake__talk_t *talk)
     return talk->node->state != CAKE__IS_UP || talk->node->starts != talk->span.starts;
 }
 
+/* The sharded keyspace of the Redis port follows those of clients.c and kinds.c. */
+static cake__needs_t needs_of(const cake__talk_t *talk)
+{
+    const cake__trial_t *trial = talk->node->trial;
+    cake__needs_t needs = cake__needs_of_store(
+        talk->node, talk->span.asked_ns, trial->plan.keyspaces + CAKE__KIND_SPACES, CAKE__ANY_KEY, trial->redis->level);
+    needs.client = trial->redis->host;
+    return needs;
+}
+
 static bool may_be_other_type(const cake__act_t *act)
 {
     const cake__history_t *history = &cake__talk_of(act)->node->trial->redis->keys[act->key];
@@ -86,47 +96,45 @@ static bool is_explained(const cake__act_t *act, const cake__answer_t *error)
 {
     const cake__trial_t *trial = cake__talk_of(act)->node->trial;
     const cake__plan_t *plan = &trial->plan;
-    const uint64_t sent_ns = act->span->asked_ns;
+    const cake__needs_t needs = needs_of(cake__talk_of(act));
     bool has_level = trial->redis->level != CAKE_NONE;
     if (act->span->is_final) /* Such a read is repeated. */
-        return act->span->is_forwarded && is_error(error, "UNCERTAIN") && cake__excuse_stale_connection(trial, sent_ns);
+        return act->span->is_forwarded && is_error(error, "UNCERTAIN") &&
+               cake__excuse_error(&needs, CAKE__BY_NETWORK | CAKE__BY_SILENT_BREAK);
     if (act->span->is_forwarded &&
         (is_error(error, "UNCERTAIN") || is_error(error, "NOREPLICAS") || is_error(error, "TRYAGAIN")))
-        return cake__excuse_store_unavailable(trial, sent_ns);
+        return cake__excuse_store_unavailable(&needs);
     if (is_error(error, "WRONGTYPE"))
         return act->verb <= CAKE__VERB_REMOVE && may_be_other_type(act);
     if (is_error(error, "EXECABORT")) /* there was no memory for its commands */
-        return cake__excuse_error(trial, CAKE__BY_ALLOC, sent_ns);
+        return cake__excuse_error(&needs, CAKE__BY_ALLOC);
     if (is_error(error, "OOM"))
-        return cake__excuse_error(trial, CAKE__BY_ALLOC, sent_ns);
+        return cake__excuse_error(&needs, CAKE__BY_ALLOC);
     if (is_error(error, "TRYAGAIN")) /* too much is under way, or a repair decides whether the key stays */
-        return cake__excuse_error(trial, CAKE__BY_ALLOC, sent_ns) ||
+        return cake__excuse_error(&needs, CAKE__BY_ALLOC) ||
                ((plan->pending_bytes != 0 || cake__may_lose_writes(trial) || trial->result->joins > 0) &&
-                cake__excuse_store_unavailable(trial, sent_ns));
+                cake__excuse_store_unavailable(&needs));
     /* A voter that starts opens its store before its Redis port, and a simulated duplicate never opens that port. */
     if (is_error(error, "MISCONF"))
-        return cake__excuse_error(trial, CAKE__BY_CLOCK | CAKE__BY_DISK, sent_ns) ||
-               (act->span->is_forwarded && cake__excuse_error(trial, CAKE__BY_DUPLICATE, sent_ns)) ||
+        return cake__excuse_error(&needs, CAKE__BY_CLOCK | CAKE__BY_DISK) ||
+               (act->span->is_forwarded && cake__excuse_error(&needs, CAKE__BY_DUPLICATE)) ||
                (act->span->is_forwarded &&
                 trial->result->crashes + trial->result->stops + trial->result->disk_losses > 0 &&
-                cake__excuse_error(trial, CAKE__BY_HOST, sent_ns));
+                cake__excuse_error(&needs, CAKE__BY_HOST));
     if (is_error(error, "READONLY"))
-        return cake__excuse_error(trial, CAKE__BY_DUPLICATE, sent_ns);
+        return cake__excuse_error(&needs, CAKE__BY_DUPLICATE);
     if (is_error(error, "UNCERTAIN"))
-        return (has_level || has_gone(cake__talk_of(act))) && cake__excuse_store_unavailable(trial, sent_ns);
+        return (has_level || has_gone(cake__talk_of(act))) && cake__excuse_store_unavailable(&needs);
     /* The end of the faults sets each clock to the true time. A step back of up to a second has no effect. */
     const bool has_jumped = trial->result->jumps > 0 || (trial->calm_since_ns != 0 && plan->clock_offset_ms > 1000);
     if (ends_with(error->text, cake_strerror(CAKE_ENOTFOUND)) || ends_with(error->text, cake_strerror(CAKE_ECONFLICT)))
         /* After a clock was set back, a node can show an expired key, whose TTL it cannot extend. */
         return cake__waive(trial, "error-after-clock", has_jumped);
-    /* A new node needs some seconds to learn the versions of the others. At the start of a run, all nodes are new. */
-    bool has_new_nodes =
-        trial->result->joins + trial->result->disk_losses > 0 || cake__world_now_ns(trial->world) < 3 * CAKE__SECOND_NS;
     if (is_error(error, "ERR"))
         return cake__waive(trial, "error-of-old-version",
-                           (plan->has_versions || has_new_nodes) && is_about_version(error->text));
+                           cake__may_miss_features(trial) && is_about_version(error->text));
     return (is_error(error, "LOADING") || (has_level && is_error(error, "NOREPLICAS"))) &&
-           cake__excuse_store_unavailable(trial, sent_ns);
+           cake__excuse_store_unavailable(&needs);
 }
 
 /* A step that a disk has refused may be on other nodes, and its commands run again. */
@@ -149,11 +157,7 @@ static void fail(cake__act_t *act, const cake__answer_t *error)
 void cake__check_unanswered(const cake__talk_t *talk)
 {
     cake__trial_t *trial = talk->node->trial;
-    const cake__faults_t *net = &trial->plan.net;
-    double rates = net->stall_rate + net->reset_rate + net->half_open_rate + net->black_hole_rate +
-                   net->connect_refuse_rate + net->connect_timeout_rate + net->lane_stall_rate + net->alloc_fail_rate;
-    bool may_wait =
-        trial->plan.pause_ms != 0 || trial->plan.slow_ms != 0 || trial->plan.replace_ms != 0 || talk->span.is_forwarded;
+    const cake__needs_t needs = needs_of(talk);
     cake__act_t *const *acts = &trial->redis->acts[talk->first];
     cake__note_of(talk->node, CAKE__MARK_NONE, "redis %u is not %s", (unsigned)talk->first,
                   talk->is_sent ? "answered" : "sent");
@@ -161,7 +165,7 @@ void cake__check_unanswered(const cake__talk_t *talk)
         acts[i]->fate = talk->is_sent ? CAKE__MAY_BE : CAKE__IS_REFUSED;
         trial->redis->scan.is_asking &= acts[i]->verb != CAKE__VERB_PAGE;
     }
-    if (talk->span.is_final || !(rates > 0 || may_wait || has_gone(talk)))
+    if (talk->span.is_final || !cake__excuse_store_unavailable(&needs))
         object(acts[0], "did not reply", cake__slice(NULL, 0));
 }
 

@@ -114,11 +114,12 @@ static void send_copy(cake_datagram_t *socket, cake__host_t *to, const cake_addr
     cake__world_t *world = from->world;
     const cake__faults_t *faults = &world->options.faults;
     uint64_t at_ns = world->now_ns + cake__sim_latency_ns(world, from, to);
-    if (cake__sim_happens(world, CAKE__DRAW_LOSS, faults->loss_rate) || cake__sim_is_cut(from, to)) {
+    if (cake__sim_strikes(from, to, CAKE__DRAW_LOSS, faults->loss_rate, CAKE__FAULT_DATAGRAM) ||
+        cake__sim_is_cut(from, to)) {
         cake__sim_note_flight(from, to, 0, len, false);
         return;
     }
-    if (cake__sim_happens(world, CAKE__DRAW_REORDER, faults->reorder_rate))
+    if (cake__sim_strikes(from, to, CAKE__DRAW_REORDER, faults->reorder_rate, CAKE__FAULT_DATAGRAM))
         at_ns += cake__sim_between(world, CAKE__DRAW_REORDER, 0, faults->reorder_max_ns);
     at_ns = cake__sim_pass_lines(from, to, at_ns, len);
     cake__sim_note_flight(from, to, at_ns, len, false);

@@ -8,14 +8,20 @@
 static bool allocation_fails(cake__host_t *host)
 {
     host->heap.allocations++;
-    bool fails = cake__sim_happens(host->world, CAKE__DRAW_ALLOC, host->world->options.faults.alloc_fail_rate);
+    bool fails =
+        cake__sim_strikes(host, host, CAKE__DRAW_ALLOC, host->world->options.faults.alloc_fail_rate, CAKE__FAULT_ALLOC);
     if (host->fail_in > 0 && --host->fail_in == 0) {
         host->fail_in = host->fail_all_after ? 1 : 0;
-        cake__world_record_fault(host->world, CAKE__FAULT_ALLOC);
+        cake__host_record_fault(host, CAKE__FAULT_ALLOC);
         fails = true;
     }
     host->heap.failed += fails;
     return fails;
+}
+
+bool cake__world_fails_alloc(cake__world_t *world)
+{
+    return world->current != NULL && allocation_fails(world->current);
 }
 
 static void unlink_block(cake__host_t *host, cake__sim_block_t *block)
@@ -97,18 +103,37 @@ static int64_t either_way(cake__world_t *world, cake__draw_t draw, uint64_t most
     return (int64_t)cake__sim_between(world, draw, 0, most * 2) - (int64_t)most;
 }
 
+static uint64_t wall_ms_of(const cake__host_t *host)
+{
+    return (uint64_t)((int64_t)cake__world_wall_ms(host->world) + host->wall_offset_ms + drifted_ms(host));
+}
+
 static uint64_t wall_ms(cake_env_t *env)
 {
     cake__host_t *host = cake__simenv(env)->host;
     const cake__faults_t *faults = &host->world->options.faults;
-    if (cake__sim_happens(host->world, CAKE__DRAW_CLOCK_JUMP, faults->clock_jump_rate))
-        host->wall_offset_ms += either_way(host->world, CAKE__DRAW_CLOCK_JUMP, faults->clock_jump_max_ms);
-    return (uint64_t)((int64_t)cake__world_wall_ms(host->world) + host->wall_offset_ms + drifted_ms(host));
+    if (cake__sim_strikes(host, host, CAKE__DRAW_CLOCK_JUMP, faults->clock_jump_rate, CAKE__FAULT_CLOCK))
+        cake__host_jump_clock(host, either_way(host->world, CAKE__DRAW_CLOCK_JUMP, faults->clock_jump_max_ms));
+    return wall_ms_of(host);
+}
+
+bool cake__sim_is_skewed(const cake__host_t *host)
+{
+    const uint64_t own_ms = wall_ms_of(host), true_ms = cake__world_wall_ms(host->world);
+    return own_ms >= true_ms + CAKE__SKEW_MS || own_ms + CAKE__SKEW_MS <= cake__max_u64(true_ms, host->peak_wall_ms);
+}
+
+void cake__sim_note_clock(cake__host_t *host)
+{
+    if (cake__sim_is_skewed(host))
+        cake__host_record_fault(host, CAKE__FAULT_SKEW);
+    host->peak_wall_ms = cake__max_u64(host->peak_wall_ms, wall_ms_of(host));
 }
 
 void cake__host_jump_clock(cake__host_t *host, int64_t by_ms)
 {
-    cake__world_record_fault(host->world, CAKE__FAULT_CLOCK);
+    cake__sim_note_clock(host);
+    cake__host_record_fault(host, CAKE__FAULT_CLOCK);
     host->wall_offset_ms += by_ms;
 }
 
@@ -121,8 +146,9 @@ void cake__host_drift_clock(cake__host_t *host, int64_t ppm)
 
 void cake__host_mend_clock(cake__host_t *host)
 {
+    cake__sim_note_clock(host);
     if (host->wall_offset_ms != 0 || host->drift_ppm != 0)
-        cake__world_record_fault(host->world, CAKE__FAULT_CLOCK);
+        cake__host_record_fault(host, CAKE__FAULT_CLOCK);
     host->wall_offset_ms = host->drift_ppm = 0;
     host->drift_since_ns = host->world->now_ns;
 }
@@ -213,7 +239,7 @@ cake_env_t *cake__host_start(cake__host_t *host)
     env->last_post = &env->first_post;
     cake__list_init(&env->listeners);
     cake__list_init(&env->sockets);
-    cake__world_record_fault(world, CAKE__FAULT_HOST);
+    cake__host_record_fault(host, CAKE__FAULT_HOST);
     host->incarnation++;
     host->env = env;
     host->is_silent = host->is_paused = false;
@@ -225,7 +251,7 @@ cake_env_t *cake__host_start(cake__host_t *host)
 /* The process is gone: its events will be dropped, since they carry the incarnation of before. */
 static void end_process(cake__host_t *host)
 {
-    cake__world_record_fault(host->world, CAKE__FAULT_HOST);
+    cake__host_record_fault(host, CAKE__FAULT_HOST);
     cake__free(host->world->alloc, host->env);
     host->env = NULL;
     host->incarnation++;
@@ -273,7 +299,7 @@ void cake__host_pause(cake__host_t *host)
 
 void cake__host_resume(cake__host_t *host)
 {
-    cake__world_record_fault(host->world, CAKE__FAULT_HOST);
+    cake__host_record_fault(host, CAKE__FAULT_HOST);
     host->is_paused = false;
     cake__sim_wake(host);
 }
@@ -281,8 +307,27 @@ void cake__host_resume(cake__host_t *host)
 void cake__host_slow(cake__host_t *host, uint64_t event_cost_ns)
 {
     if (event_cost_ns != host->event_cost_ns)
-        cake__world_record_fault(host->world, CAKE__FAULT_HOST);
+        cake__host_record_fault(host, CAKE__FAULT_HOST);
     host->event_cost_ns = event_cost_ns;
+}
+
+void cake__host_hang_disk(cake__host_t *host, bool is_hung)
+{
+    if (is_hung != host->is_disk_hung)
+        cake__host_record_fault(host, CAKE__FAULT_DISK);
+    host->is_disk_hung = is_hung;
+}
+
+bool cake__host_is_disk_hung(const cake__host_t *host)
+{
+    return host->is_disk_hung;
+}
+
+void cake__host_slow_disk(cake__host_t *host, uint64_t delay_ns)
+{
+    if (delay_ns != host->disk_delay_ns)
+        cake__host_record_fault(host, CAKE__FAULT_DISK);
+    host->disk_delay_ns = delay_ns;
 }
 
 void cake__env_charge(cake_env_t *env, uint64_t duration_ns)

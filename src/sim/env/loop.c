@@ -2,6 +2,7 @@
 #include "sim/env/world.h"
 
 #define DEFERRED_MAX 1000000u /* in one step; more is a loop that never ends */
+#define HUNG_POLL_NS (20 * CAKE_NS_PER_MS)
 
 struct cake_lane {
     cake__simenv_t *env;
@@ -10,6 +11,7 @@ struct cake_lane {
     size_t under_way;
     uint64_t submitted, ran;
     bool is_closing;
+    bool uses_disk;
     cake_event_fn closed;
     void *arg;
 };
@@ -170,12 +172,26 @@ static uint64_t lane_delay_ns(cake__world_t *world)
 
 static void schedule_run(cake_lane_t *lane)
 {
-    cake__world_t *world = lane->env->host->world;
+    cake__host_t *host = lane->env->host;
+    cake__world_t *world = host->world;
     const cake__faults_t *faults = &world->options.faults;
-    uint64_t at_ns = world->now_ns + lane_delay_ns(world);
-    if (cake__sim_happens(world, CAKE__DRAW_LANE_STALL, faults->lane_stall_rate))
+    uint64_t at_ns = world->now_ns + lane_delay_ns(world) + (lane->uses_disk ? host->disk_delay_ns : 0);
+    if (cake__sim_strikes(host, host, CAKE__DRAW_LANE_STALL, faults->lane_stall_rate, CAKE__FAULT_HOST)) {
         at_ns += cake__sim_between(world, CAKE__DRAW_LANE_STALL, 0, faults->lane_stall_max_ns);
-    cake__sim_schedule(world, CAKE__SIM_LANE_RUN, lane->env->host, at_ns, lane);
+        cake__sim_record_fault(host, host, CAKE__FAULT_HOST, at_ns);
+    }
+    cake__sim_schedule(world, CAKE__SIM_LANE_RUN, host, at_ns, lane);
+}
+
+/* These are the lanes of the store, the registers and the groups. The other lanes only compute. */
+static bool uses_disk(const char *name)
+{
+    static const char *const names[] = {"cake-lane", "cake-reader",    "cake-acceptor", "cake-asked",
+                                        "group-wal", "group-snapshot", "group-refetch"};
+    bool is_found = false;
+    for (size_t i = 0; i < CAKE_COUNT_OF(names); i++)
+        is_found |= strcmp(name, names[i]) == 0;
+    return is_found;
 }
 
 int cake__sim_lane_open(cake_env_t *base, const char *name, cake_lane_t **out)
@@ -186,6 +202,7 @@ int cake__sim_lane_open(cake_env_t *base, const char *name, cake_lane_t **out)
     if (lane == NULL)
         return CAKE_ENOMEM;
     lane->env = env;
+    lane->uses_disk = uses_disk(name);
     lane->last = &lane->first;
     lane->last_done = &lane->first_done;
     env->open_count++;
@@ -223,6 +240,10 @@ void cake__sim_run_lane_work(cake__world_t *world, cake__host_t *host, void *obj
     cake_lane_t *lane = object;
     cake_work_t *work = lane->first;
     CAKE_ASSERT(work != NULL);
+    if (lane->uses_disk && host->is_disk_hung) {
+        cake__sim_schedule(world, CAKE__SIM_LANE_RUN, host, world->now_ns + HUNG_POLL_NS, lane);
+        return;
+    }
     work->run(work->arg);
     lane->ran++;
     lane->first = work->next;

@@ -102,14 +102,26 @@ static void schedule_arrival(cake__pipe_t *pipe)
     pipe->arrive = cake__sim_schedule(pipe->connection->world, CAKE__SIM_ARRIVE, NULL, at_ns, pipe);
 }
 
+static bool strikes(const cake__pipe_t *pipe, cake__draw_t draw, double rate)
+{
+    return cake__sim_strikes(host_from(pipe), host_to(pipe), draw, rate, CAKE__FAULT_NETWORK);
+}
+
+static void record_fault(const cake__pipe_t *pipe, cake__fault_class_t fault, uint64_t until_ns)
+{
+    cake__sim_record_fault(host_from(pipe), host_to(pipe), fault, until_ns);
+}
+
 /* Drawn for each flight. One that would overtake those before it waits for them. */
 static uint64_t arrival_ns(cake__pipe_t *pipe)
 {
     cake__world_t *world = pipe->connection->world;
     const cake__faults_t *faults = &world->options.faults;
     uint64_t at_ns = world->now_ns + cake__sim_latency_ns(world, host_from(pipe), host_to(pipe));
-    if (cake__sim_happens(world, CAKE__DRAW_STALL, faults->stall_rate))
+    if (strikes(pipe, CAKE__DRAW_STALL, faults->stall_rate)) {
         at_ns += cake__sim_between(world, CAKE__DRAW_STALL, 0, faults->stall_max_ns);
+        record_fault(pipe, CAKE__FAULT_NETWORK, at_ns);
+    }
     return at_ns;
 }
 
@@ -132,8 +144,8 @@ void cake__pipe_launch(cake__pipe_t *pipe, size_t bytes)
     cake__world_t *world = pipe->connection->world;
     const cake__faults_t *faults = &world->options.faults;
     cake__flight_t *flight = board(pipe, bytes);
-    bool breaks_one = cake__sim_happens(world, CAKE__DRAW_HALF_OPEN, faults->half_open_rate);
-    if (breaks_one || cake__sim_happens(world, CAKE__DRAW_RESET, faults->reset_rate)) {
+    bool breaks_one = strikes(pipe, CAKE__DRAW_HALF_OPEN, faults->half_open_rate);
+    if (breaks_one || strikes(pipe, CAKE__DRAW_RESET, faults->reset_rate)) {
         flight->breaks_one_end = breaks_one;
         flight->break_after = cake__sim_between(world, CAKE__DRAW_RESET, 0, flight->bytes);
     }
@@ -159,7 +171,7 @@ static bool path_is_dead(cake__pipe_t *pipe, const cake__flight_t *flight)
     bool has_holes = world->options.faults.black_hole_rate > 0; /* one that was not reached before they ended is none */
     pipe->is_black |= has_holes && pipe->sent_bytes + flight->bytes > pipe->black_hole_after;
     if (pipe->is_black)
-        cake__sim_record_silent_break(world);
+        record_fault(pipe, CAKE__FAULT_SILENT_BREAK, world->now_ns);
     return cake__sim_is_cut(host_from(pipe), host_to(pipe)) || host_to(pipe)->is_silent || pipe->is_black;
 }
 
@@ -189,8 +201,7 @@ static void break_in_flight(cake__pipe_t *pipe, const cake__flight_t *flight)
     cake__world_t *world = pipe->connection->world;
     bool spares_reader = flight->breaks_one_end && cake__sim_happens(world, CAKE__DRAW_HALF_OPEN, 0.5);
     bool spares_writer = flight->breaks_one_end && !spares_reader;
-    if (flight->breaks_one_end)
-        cake__sim_record_silent_break(world);
+    record_fault(pipe, flight->breaks_one_end ? CAKE__FAULT_SILENT_BREAK : CAKE__FAULT_NETWORK, world->now_ns);
     drop_flights(pipe);
     if (!spares_writer)
         cake__end_break(cake__pipe_from(pipe), CAKE_ECONNECTION);

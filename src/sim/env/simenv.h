@@ -45,6 +45,7 @@ typedef struct cake__faults {
     double clock_jump_rate;     /* a reading of a wall clock first moves it by up to clock_jump_max_ms, either way */
     uint64_t clock_jump_max_ms; /* 0: 24 h */
     double alloc_fail_rate;     /* an allocation of a host fails */
+    uint32_t victim;            /* Unless this number is 0, only that host and its links have these faults. */
 } cake__faults_t;
 
 /* A member that is zero has the default, with which its comment ends. */
@@ -136,6 +137,10 @@ void cake__host_resume(cake__host_t *host);
  * inside that call, so a crash of the host would free memory that the call still uses. */
 bool cake__host_has_waiting_thread(const cake__host_t *host);
 void cake__host_slow(cake__host_t *host, uint64_t event_cost_ns); /* each of its events takes so long; 0: none */
+/* These two functions affect the work on the lanes that use the disk. Their effect outlasts a restart. */
+void cake__host_hang_disk(cake__host_t *host, bool is_hung);
+void cake__host_slow_disk(cake__host_t *host, uint64_t delay_ns);
+bool cake__host_is_disk_hung(const cake__host_t *host);
 /* Adds this much virtual time to the current step of the environment's loop. The host's other events wait until that
  * time has passed. A call from a lane has no effect. */
 void cake__env_charge(cake_env_t *env, uint64_t duration_ns);
@@ -152,6 +157,8 @@ typedef struct cake__heap_stats {
 } cake__heap_stats_t;
 
 void cake__host_heap_stats(const cake__host_t *host, cake__heap_stats_t *out); /* of a closed environment too */
+/* Returns whether an allocation of the running host would fail now. The caller uses memory of the real heap. */
+bool cake__world_fails_alloc(cake__world_t *world);
 /* Makes the nth allocation from now on fail, 1 being the next one; 0: none. and_all_after: and all later ones. */
 void cake__host_fail_alloc(cake__host_t *host, uint64_t nth, bool and_all_after);
 

@@ -103,10 +103,16 @@ static void answer_connect(cake__connection_t *connection, int err, uint64_t at_
     end->stream->connected = cake__sim_schedule(connection->world, CAKE__SIM_CONNECTED, end->host, at_ns, end->stream);
 }
 
+static bool strikes(const cake__connection_t *connection, cake__draw_t draw, double rate, cake__fault_class_t fault)
+{
+    cake__host_t *from = connection->ends[0].host, *to = connection->ends[1].host;
+    return cake__sim_strikes(from, to != NULL ? to : from, draw, rate, fault);
+}
+
 static void draw_black_hole(cake__connection_t *connection)
 {
     cake__world_t *world = connection->world;
-    if (!cake__sim_happens(world, CAKE__DRAW_BLACK_HOLE, world->options.faults.black_hole_rate))
+    if (!strikes(connection, CAKE__DRAW_BLACK_HOLE, world->options.faults.black_hole_rate, CAKE__FAULT_NETWORK))
         return;
     unsigned side = (unsigned)cake__sim_between(world, CAKE__DRAW_BLACK_HOLE, 0, 1);
     connection->pipes[side].black_hole_after = cake__sim_between(world, CAKE__DRAW_BLACK_HOLE, 0, BLACK_HOLE_MAX_BYTES);
@@ -182,9 +188,9 @@ int cake__sim_connect(cake_env_t *base, const cake_addr_t *addr, const cake_stre
     cake__connection_t *connection = stream->connection = new_connection(stream, addr);
     cake__host_t *to = connection->ends[1].host;
     uint64_t arrives_ns = world->now_ns + cake__sim_latency_ns(world, env->host, to != NULL ? to : env->host);
-    if (cake__sim_happens(world, CAKE__DRAW_REFUSE, faults->connect_refuse_rate))
+    if (strikes(connection, CAKE__DRAW_REFUSE, faults->connect_refuse_rate, CAKE__FAULT_NETWORK))
         answer_connect(connection, CAKE_ECONNECTION, arrives_ns);
-    else if (cake__sim_happens(world, CAKE__DRAW_CONNECT_TIMEOUT, faults->connect_timeout_rate))
+    else if (strikes(connection, CAKE__DRAW_CONNECT_TIMEOUT, faults->connect_timeout_rate, CAKE__FAULT_SILENT_BREAK))
         answer_connect(connection, CAKE_ETIMEDOUT, connection->connect_deadline_ns);
     else
         connection->connect = cake__sim_schedule(world, CAKE__SIM_CONNECT, NULL, arrives_ns, connection);

@@ -294,10 +294,7 @@ void cake__world_at(cake__world_t *world, uint64_t at_ns, cake_event_fn fn, void
 
 bool cake__sim_happens(cake__world_t *world, cake__draw_t draw, double rate)
 {
-    const bool happens = rate > 0 && cake__random_unit(&world->draws[draw]) < rate;
-    if (happens)
-        cake__sim_record_draw(world, draw);
-    return happens;
+    return rate > 0 && cake__random_unit(&world->draws[draw]) < rate;
 }
 
 uint64_t cake__sim_between(cake__world_t *world, cake__draw_t draw, uint64_t least, uint64_t most)
@@ -352,8 +349,8 @@ uint64_t cake__sim_pass_lines(cake__host_t *from, cake__host_t *to, uint64_t at_
 
 void cake__host_limit_line(cake__host_t *host, uint64_t bytes_per_s)
 {
-    if (bytes_per_s != host->line_out.bytes_per_s)
-        cake__world_record_fault(host->world, CAKE__FAULT_NETWORK);
+    for (uint32_t i = 0; bytes_per_s != host->line_out.bytes_per_s && i < host->world->host_count; i++)
+        cake__sim_record_fault(host, host->world->hosts[i], CAKE__FAULT_NETWORK, host->world->now_ns);
     host->line_in = host->line_out = (cake__sim_line_t){.bytes_per_s = bytes_per_s};
 }
 
@@ -367,11 +364,18 @@ void cake__sim_wake_pipes(cake__world_t *world)
     }
 }
 
+/* Returns a link whose state is about to change, and records the end of its present fault. */
+static cake__sim_link_t *link_to_change(cake__world_t *world, uint32_t from, uint32_t to)
+{
+    cake__sim_link_t *link = cake__sim_link(world, from, to);
+    if (link->is_cut || link->extra_latency_ns != 0)
+        cake__sim_record_fault(world->hosts[from - 1], world->hosts[to - 1], CAKE__FAULT_NETWORK, world->now_ns);
+    return link;
+}
+
 void cake__world_cut(cake__world_t *world, uint32_t from, uint32_t to, bool is_cut)
 {
-    if (cake__sim_link(world, from, to)->is_cut)
-        cake__world_record_fault(world, CAKE__FAULT_NETWORK);
-    cake__sim_link(world, from, to)->is_cut = is_cut;
+    link_to_change(world, from, to)->is_cut = is_cut;
     if (!is_cut)
         cake__sim_wake_pipes(world);
 }
@@ -384,16 +388,18 @@ void cake__world_cut_both(cake__world_t *world, uint32_t a, uint32_t b, bool is_
 
 void cake__world_slow_link(cake__world_t *world, uint32_t from, uint32_t to, uint64_t extra_latency_ns)
 {
-    cake__world_record_fault(world, CAKE__FAULT_NETWORK);
-    cake__sim_link(world, from, to)->extra_latency_ns = extra_latency_ns;
+    link_to_change(world, from, to)->extra_latency_ns = extra_latency_ns;
 }
 
 void cake__world_heal(cake__world_t *world)
 {
-    if (cake__sim_has_broken_link(world))
-        cake__world_record_fault(world, CAKE__FAULT_NETWORK);
-    if (world->links != NULL)
-        memset(world->links, 0, (size_t)world->link_stride * world->link_stride * sizeof *world->links);
+    for (uint32_t from = 1; from <= world->host_count; from++) {
+        for (uint32_t to = 1; to <= world->host_count; to++) {
+            cake__sim_link_t *link = link_to_change(world, from, to);
+            link->is_cut = false;
+            link->extra_latency_ns = 0;
+        }
+    }
     cake__sim_wake_pipes(world);
 }
 
@@ -516,6 +522,8 @@ uint64_t cake__world_wall_ms(const cake__world_t *world)
 
 void cake__world_jump_clock(cake__world_t *world, uint64_t by_ms)
 {
+    for (uint32_t i = 0; i < world->host_count; i++)
+        cake__sim_note_clock(world->hosts[i]);
     world->wall_jumped_ms += by_ms;
 }
 

@@ -94,6 +94,7 @@ typedef struct cake__sim_line {
 typedef struct cake__sim_link {
     uint64_t extra_latency_ns;
     bool is_cut;
+    uint64_t fault_ends_ns[CAKE__FAULT_CLASSES - CAKE__FAULT_NETWORK]; /* See faults.c. */
 } cake__sim_link_t;
 
 void cake__sim_note_flight(cake__host_t *from, cake__host_t *to, uint64_t arrives_ns, size_t bytes, bool is_stream);
@@ -114,8 +115,6 @@ struct cake__world {
     bool in_lane;          /* it is work of a lane, not the loop */
     cake__list_t connections;
     cake__random_t draws[CAKE__DRAW_COUNT];
-    uint64_t fault_ends_ns[CAKE__FAULT_CLASSES]; /* All recorded faults of the class have happened before this time. */
-    uint64_t silent_breaks_end_ns;               /* All silent breaks of connections have happened before this time. */
 };
 
 typedef struct cake__simenv {
@@ -152,7 +151,11 @@ struct cake__host {
     cake__sim_event_t *wake;
     size_t parked_packets;
     cake__sim_line_t line_out, line_in;
+    bool is_disk_hung;
+    uint64_t disk_delay_ns;
+    uint64_t fault_ends_ns[CAKE__FAULT_NETWORK]; /* See faults.c. */
     /* clocks */
+    uint64_t peak_wall_ms;      /* The wall clock has shown this time before it was set back. */
     uint64_t monotonic_base_ns; /* machines boot at different times: never compare across hosts */
     int64_t wall_offset_ms, drift_ppm;
     uint64_t drift_since_ns;
@@ -264,10 +267,11 @@ void cake__sim_run_call(cake__world_t *world, cake__host_t *host, void *object);
 
 /* ---- faults.c ---- */
 
-/* Records the fault, if any, that this draw has just caused. */
-void cake__sim_record_draw(cake__world_t *world, cake__draw_t draw);
-void cake__sim_record_silent_break(cake__world_t *world);
-bool cake__sim_has_broken_link(const cake__world_t *world);
+/* Records a fault of the host `from`, or of its link to `to`, that lasts until that time. */
+void cake__sim_record_fault(cake__host_t *from, const cake__host_t *to, cake__fault_class_t fault, uint64_t until_ns);
+/* Draws whether a fault hits the host or the link now, and records that fault. */
+bool cake__sim_strikes(cake__host_t *from, const cake__host_t *to, cake__draw_t draw, double rate,
+                       cake__fault_class_t fault);
 
 /* ---- host.c ---- */
 
@@ -282,6 +286,8 @@ static inline void cake__sim_check_on_loop(const cake__simenv_t *env)
     CAKE_ASSERT(env->host->world->current == env->host && !env->host->world->in_lane);
 }
 
+bool cake__sim_is_skewed(const cake__host_t *host); /* See CAKE__FAULT_SKEW. */
+void cake__sim_note_clock(cake__host_t *host);      /* Call this function before a wall clock changes. */
 cake__host_t *cake__sim_host_new(cake__world_t *world, uint32_t number);
 void cake__sim_host_free(cake__host_t *host);
 /* The host that owns the address, as seen from one: its own for loopback and any; NULL for none. */

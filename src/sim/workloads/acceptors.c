@@ -67,8 +67,9 @@ void cake__acceptors_see(const cake__trial_node_t *node)
     acceptors->seen =
         cake__grow(&cake__libc_alloc, acceptors->seen, acceptors->count, &acceptors->capacity, sizeof *known);
     CAKE_ASSERT(acceptors->seen != NULL);
+    acceptors->changed_ns = cake__world_now_ns(trial->world);
     if (acceptors->count == 0)
-        acceptors->formed_ns = cake__world_now_ns(trial->world);
+        acceptors->formed_ns = acceptors->changed_ns;
     acceptors->seen[acceptors->count++] = *known;
     acceptors->has_two_sets |= known->set != acceptors->seen[0].set;
     if (known->set != acceptors->seen[0].set && !may_bootstrap_twice(trial) && !has_lost_registers(trial))

@@ -179,6 +179,7 @@ static void strike(cake__catastrophe_t *catastrophe)
     trial->result->disk_losses++;
     CAKE__MEMBERS_FOR_EACH(node, trial)
     {
+        node->lacks_data |= is_in(catastrophe->damaged, node);
         if (is_in(catastrophe->damaged, node) && node->state == CAKE__IS_UP)
             cake__trial_groups_lose_tail(node);
         if (!is_power_cut && !is_in(catastrophe->gone | catastrophe->erased | catastrophe->damaged, node))

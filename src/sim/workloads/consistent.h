@@ -143,6 +143,7 @@ typedef struct cake__consistent_run {
     bool leaders_only_read;         /* A node has one request in flight, so a stuck write would hold up its reads. */
     uint32_t isolations_left;       /* The network isolates the leader this many more times. */
     uint32_t power_cuts_left;       /* All nodes crash together this many more times. */
+    uint32_t crowd;                 /* This many pipelines of cake__send_crowd are open. */
     uint32_t long_scripts_left;
     uint32_t bursts_left; /* Some runs fall silent early, so that no later write makes up for a missed wakeup. */
     uint32_t latest_ttl;  /* This is the number of the latest request that sets a key with a TTL. */
@@ -173,7 +174,9 @@ typedef struct cake__pipeline {
     uint32_t last_successes[CAKE__LOGS]; /* The index is a value of log_slots. */
     uint64_t patience_ms;
     bool is_closed;
-    size_t held_from; /* The bytes of `out` from this offset on wait for cake__pipeline_resume, unless it is 0. */
+    bool is_of_crowd;
+    bool has_given_up; /* The client has closed the connection before a reply was due. */
+    size_t held_from;  /* The bytes of `out` from this offset on wait for cake__pipeline_resume, unless it is 0. */
     cake_post_t dial;
     cake_post_t resume;
     cake_post_t hang_up;
@@ -221,6 +224,8 @@ cake__pipeline_t *cake__send_alone(cake__consistent_run_t *run, cake__trial_node
 void cake__pipeline_add_any(cake__pipeline_t *pipeline);
 /* Sends a pipeline of a few random requests. */
 void cake__send_any(cake__consistent_run_t *run, cake__trial_node_t *node, uint64_t patience_ms);
+/* Sends pipelines of single commands to random nodes, in a run with single faults. */
+void cake__send_crowd(cake__consistent_run_t *run, uint64_t patience_ms);
 /* Repeats a request until it succeeds. Reports a violation if the request still fails long after the faults. */
 void cake__require_success(cake__consistent_run_t *run, cake__trial_node_t *node, cake__demand_t demand);
 /* Returns whether the faults ended so long ago that every request must succeed. */
@@ -248,6 +253,7 @@ void cake__use_large_values(cake__consistent_run_t *run);
 /* consistent_clients.c */
 /* Numbers a copy of the request, which counts as sent from now on. */
 cake__demand_t *cake__demand_new(cake__consistent_run_t *run, cake__trial_node_t *node, cake__demand_t demand);
+cake__needs_t cake__needs_of_demand(const cake__consistent_run_t *run, const cake__demand_t *demand);
 /* Returns whether a fault near the request explains that the database was unavailable. */
 bool cake__excuse_outage(const cake__consistent_run_t *run, const cake__demand_t *demand);
 /* Adds one command of the newest request. */

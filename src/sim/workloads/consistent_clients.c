@@ -330,9 +330,17 @@ static void check_success(cake__consistent_run_t *run, cake__demand_t *demand, c
         demand->kind == CAKE__DEMAND_MOVE ? (uint32_t)answer.number : cake__check_queue_element(run, 0, answer.text);
 }
 
+cake__needs_t cake__needs_of_demand(const cake__consistent_run_t *run, const cake__demand_t *demand)
+{
+    cake__needs_t needs = cake__needs_of_groups(demand->node, demand->sent_ns, NULL);
+    needs.client = run->host;
+    return needs;
+}
+
 bool cake__excuse_outage(const cake__consistent_run_t *run, const cake__demand_t *demand)
 {
-    return cake__may_requests_fail(run) && cake__excuse_error(run->trial, CAKE__BY_ANY_FAULT, demand->sent_ns);
+    const cake__needs_t needs = cake__needs_of_demand(run, demand);
+    return cake__may_requests_fail(run) && cake__excuse_unavailable(&needs);
 }
 
 static bool contains(cake_slice_t text, const char *words)
@@ -355,8 +363,9 @@ static bool reports_failed_allocation(const cake__demand_t *demand, cake_slice_t
 
 static bool is_error_expected(const cake__consistent_run_t *run, const cake__demand_t *demand, cake_slice_t error)
 {
+    const cake__needs_t needs = cake__needs_of_demand(run, demand);
     if (has_prefix(error, "MISCONF ") || has_prefix(error, "EXECABORT Transaction discarded because of: MISCONF "))
-        return cake__excuse_error(run->trial, CAKE__BY_DISK | CAKE__BY_CLOCK, demand->sent_ns);
+        return cake__excuse_error(&needs, CAKE__BY_DISK | CAKE__BY_CLOCK);
     if (has_prefix(error, "UNCERTAIN ") || has_prefix(error, "NOREPLICAS "))
         return cake__excuse_outage(run, demand);
     if (demand->kind == CAKE__DEMAND_FAILING_SCRIPT ||
@@ -367,7 +376,7 @@ static bool is_error_expected(const cake__consistent_run_t *run, const cake__dem
     }
     if (contains(error, CAKE__OVER_MAXMEMORY))
         return cake__waive(run->trial, "error-over-maxmemory", run->policy != NULL);
-    return reports_failed_allocation(demand, error) && cake__excuse_error(run->trial, CAKE__BY_ALLOC, demand->sent_ns);
+    return reports_failed_allocation(demand, error) && cake__excuse_error(&needs, CAKE__BY_ALLOC);
 }
 
 /* In a sharded database, only the commands on one slot keep their order. */
@@ -400,11 +409,11 @@ static void check_reply(cake__pipeline_t *pipeline, cake__demand_t *demand, cake
     demand->reply_tick = ++run->ticks;
     if (answer.kind == '-' && !is_result(demand, answer.text)) {
         demand->outcome = has_prefix(answer.text, "UNCERTAIN ") ? CAKE__DEMAND_UNCERTAIN : CAKE__DEMAND_REJECTED;
-        (void)cake__demand_require(
-            run, demand->number,
-            is_error_expected(run, demand, answer.text) ||
-                cake__waive(run->trial, "error-on-removed-node", pipeline->node->is_out_of_service),
-            "has failed unexpectedly");
+        if (!is_error_expected(run, demand, answer.text) &&
+            !cake__waive(run->trial, "error-on-removed-node", pipeline->node->is_out_of_service))
+            cake__violation(run->trial, "consistent", "request %u on node %u has failed unexpectedly: %.*s",
+                            (unsigned)demand->number, pipeline->node->id, (int)cake__min_u64(answer.text.len, 200),
+                            (const char *)answer.text.data);
     } else if (demand->kind == CAKE__DEMAND_MULTI && is_null(answer)) {
         demand->outcome = CAKE__DEMAND_REJECTED;
         run->trial->successes++;
@@ -517,13 +526,25 @@ static void on_written(void *pipeline, int err)
         close_stream(pipeline);
 }
 
-static void on_closed(void *arg)
+static void release(cake__pipeline_t *pipeline)
 {
-    cake__pipeline_t *pipeline = arg;
     pipeline->stream = NULL;
     pipeline->is_closed = true;
     cake__buf_free(&pipeline->in);
     cake__buf_free(&pipeline->out);
+}
+
+/* A missing reply needs a cause like an error, unless an impatient client has closed the connection itself. */
+static void on_closed(void *arg)
+{
+    cake__pipeline_t *pipeline = arg;
+    cake__consistent_run_t *run = pipeline->run;
+    release(pipeline);
+    run->crowd -= pipeline->is_of_crowd;
+    if (pipeline->next == pipeline->end || pipeline->has_given_up || run->trial->is_over)
+        return;
+    (void)cake__demand_require(run, pipeline->next, cake__excuse_outage(run, run->demands[pipeline->next]),
+                               "has received no reply");
 }
 
 static void dial(void *arg)
@@ -539,6 +560,7 @@ static void dial(void *arg)
 static void on_impatient(void *arg)
 {
     cake__pipeline_t *pipeline = arg;
+    pipeline->has_given_up = pipeline->patience_ms < CAKE__PATIENCE_MS;
     if (!pipeline->is_closed)
         env_of(pipeline)->ops->post(env_of(pipeline), &pipeline->hang_up);
 }
@@ -645,7 +667,7 @@ void cake__run_batch(cake__consistent_run_t *run, cake__trial_node_t *node, cake
 void cake__pipeline_free(cake__pipeline_t *pipeline)
 {
     cake__list_remove(&pipeline->link);
-    on_closed(pipeline);
+    release(pipeline);
     cake__buf_free(&pipeline->messages);
     cake__free(&cake__libc_alloc, pipeline);
 }

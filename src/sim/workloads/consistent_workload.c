@@ -12,8 +12,13 @@
 #define ENTRY_DIVISOR           2048u                 /* A log entry then has at most 223 KiB. */
 #define SMALL_ENTRY_STEPS_MAX   400u                  /* The replies of a longer run could fill such an entry. */
 #define BULK_LATENCY_NS         (20 * CAKE_NS_PER_MS) /* A bulk request needs dozens of round trips. */
-#define SHARDED_OPERATOR_ONE_IN 5u /* Of this many runs of the sharded workload, one has the operator's phases. */
-#define ALL_LOGS                ((1u << CAKE__LOGS) - 1)
+#define SHARDED_OPERATOR_ONE_IN 5u  /* Of this many runs of the sharded workload, one has the operator's phases. */
+#define CROWD_MAX               32u /* At most this many clients of the crowd wait for replies. */
+#define PLAIN_REQUESTS_MAX      8u
+#define PLAIN_KINDS                                                                                                    \
+    (1u << CAKE__DEMAND_COMMAND | 1u << CAKE__DEMAND_PUSH | 1u << CAKE__DEMAND_POP | 1u << CAKE__DEMAND_SET_TTL |      \
+     1u << CAKE__DEMAND_GET_TTL)
+#define ALL_LOGS ((1u << CAKE__LOGS) - 1)
 
 /* A node without a replica can miss the last write while its stream reconnects. The node notices that when it renews
  * its lease, which it does every five seconds (resp/modes/consistent/node/subscriptions.c). */
@@ -66,7 +71,7 @@ static void add_watched_transaction(cake__pipeline_t *pipeline)
 }
 
 /* There are more pops than pushes, so many pops find nothing. */
-static cake__demand_kind_t draw_kind(cake__consistent_run_t *run)
+static cake__demand_kind_t draw_kind(cake__consistent_run_t *run, uint32_t kinds)
 {
     static const uint8_t weights[] = {
         [CAKE__DEMAND_COMMAND] = 16,       [CAKE__DEMAND_MULTI] = 6,     [CAKE__DEMAND_SCRIPT] = 4,
@@ -77,7 +82,7 @@ static cake__demand_kind_t draw_kind(cake__consistent_run_t *run)
         [CAKE__DEMAND_LIMIT_MEMORY] = 3,   [CAKE__DEMAND_BULK] = 1};
     for (;;) {
         const cake__demand_kind_t kind = draw_below(run, CAKE_COUNT_OF(weights));
-        if ((run->kinds >> kind & 1) == 0 || draw_below(run, weights[CAKE__DEMAND_COMMAND]) >= weights[kind])
+        if (((run->kinds & kinds) >> kind & 1) == 0 || draw_below(run, weights[CAKE__DEMAND_COMMAND]) >= weights[kind])
             continue;
         if ((kind == CAKE__DEMAND_LONG_SCRIPT && --run->long_scripts_left == 0) ||
             (kind == CAKE__DEMAND_BULK && --run->bulks_left == 0))
@@ -108,7 +113,7 @@ static uint32_t draw_memory_limit(const cake__consistent_run_t *run)
     return bytes;
 }
 
-void cake__pipeline_add_any(cake__pipeline_t *pipeline)
+static void add_request(cake__pipeline_t *pipeline, uint32_t kinds)
 {
     cake__consistent_run_t *run = pipeline->run;
     if (run->leaders_only_read && believes_it_leads(run, pipeline->node)) {
@@ -116,11 +121,11 @@ void cake__pipeline_add_any(cake__pipeline_t *pipeline)
                                  (cake__demand_t){.kind = CAKE__DEMAND_MULTI, .reads = 1 + draw_below(run, ALL_LOGS)});
         return;
     }
-    if (run->sharded != NULL && draw_below(run, 5) < 2) {
+    if (run->sharded != NULL && kinds != PLAIN_KINDS && draw_below(run, 5) < 2) {
         (void)cake__pipeline_add(pipeline, cake__draw_spread(run));
         return;
     }
-    cake__demand_t demand = {.kind = draw_kind(run)};
+    cake__demand_t demand = {.kind = draw_kind(run, kinds)};
     if (demand.kind == CAKE__DEMAND_WATCH) {
         add_watched_transaction(pipeline);
         return;
@@ -133,11 +138,16 @@ void cake__pipeline_add_any(cake__pipeline_t *pipeline)
         demand.target = draw_memory_limit(run);
     else if (demand.kind == CAKE__DEMAND_GET_TTL)
         demand.target = run->latest_ttl;
-    else if (demand.kind == CAKE__DEMAND_SET_TTL || draw_below(run, 3) == 0)
+    else if (demand.kind == CAKE__DEMAND_SET_TTL || (kinds != PLAIN_KINDS && draw_below(run, 3) == 0))
         demand.duration_ms = 1 + draw_below(run, 1000);
     const uint32_t number = cake__pipeline_add(pipeline, demand);
     if (demand.kind == CAKE__DEMAND_SET_TTL)
         run->latest_ttl = number;
+}
+
+void cake__pipeline_add_any(cake__pipeline_t *pipeline)
+{
+    add_request(pipeline, UINT32_MAX);
 }
 
 static cake__trial_node_t *draw_node(const cake__consistent_run_t *run)
@@ -162,6 +172,22 @@ void cake__send_any(cake__consistent_run_t *run, cake__trial_node_t *node, uint6
     cake__pipeline_send(pipeline, patience_ms);
 }
 
+/* As in an application, most requests are single commands, and a client waits for its replies before it continues. */
+void cake__send_crowd(cake__consistent_run_t *run, uint64_t patience_ms)
+{
+    for (uint32_t left = draw_below(run, 2 * run->trial->plan.crowd - 1); left > 0 && run->crowd < CROWD_MAX; left--) {
+        cake__trial_node_t *node = draw_node(run);
+        if (node->state != CAKE__IS_UP || node->is_drained)
+            continue;
+        cake__pipeline_t *pipeline = cake__pipeline_new(run, node);
+        for (uint32_t count = 1 + draw_below(run, PLAIN_REQUESTS_MAX); count > 0; count--)
+            add_request(pipeline, PLAIN_KINDS);
+        pipeline->is_of_crowd = true;
+        run->crowd++;
+        cake__pipeline_send(pipeline, patience_ms);
+    }
+}
+
 /* A read that accepts an old state must still see the earlier write of its connection. */
 static void send_stale_read(cake__consistent_run_t *run, cake__trial_node_t *node)
 {
@@ -180,6 +206,8 @@ static void send_stale_read(cake__consistent_run_t *run, cake__trial_node_t *nod
 static void aim_fault(cake__consistent_run_t *run, cake__trial_node_t *leader)
 {
     const uint32_t choice = draw_below(run, 16);
+    if (!cake__is_fault_due(run->trial))
+        return;
     if (choice == 0 && run->isolations_left > 0) {
         run->isolations_left--;
         cake__chaos_isolate(leader, 1500 + draw_below(run, 2000));
@@ -218,6 +246,7 @@ static void send_burst(void *arg, cake_sim_t *sim, uint16_t node_id, cake_node_t
         send_stale_read(run, node);
     for (uint32_t left = 1 + draw_below(run, 2); left > 0; left--, node = draw_node(run))
         cake__send_any(run, node, draw_below(run, 40) == 0 ? 1 + draw_below(run, 300) : CAKE__PATIENCE_MS);
+    cake__send_crowd(run, CAKE__PATIENCE_MS);
 }
 
 /* ---- The final round --------------------------------------------------------------------------------------------- */
@@ -373,7 +402,8 @@ static void draw_limits(cake__consistent_run_t *run)
     if (draw_below(run, 3) == 0)
         run->policy = policies[draw_below(run, CAKE_COUNT_OF(policies))];
     run->kinds = run->policy != NULL ? run->kinds | evicting_kinds : run->kinds & ~evicting_kinds;
-    run->has_small_entries = draw_below(run, 3) == 0 && run->trial->options.steps <= SMALL_ENTRY_STEPS_MAX &&
+    run->has_small_entries = draw_below(run, 3) == 0 &&
+                             run->trial->options.steps * run->trial->plan.crowd <= SMALL_ENTRY_STEPS_MAX &&
                              run->trial->plan.latency_max_ns <= BULK_LATENCY_NS;
     run->bulks_left = 2;
     if (!run->has_small_entries)
@@ -413,7 +443,9 @@ static void *begin_run(cake_sim_t *sim, void *arg)
     run->kinds = draw_below(run, 2u << CAKE__DEMAND_SUBSCRIBE);
     run->kinds |= draw_below(run, 2u << CAKE__DEMAND_SUBSCRIBE) | 1u << CAKE__DEMAND_COMMAND;
     run->long_scripts_left = draw_below(run, 16) == 0 ? 12 : 1;
-    run->bursts_left = draw_below(run, 3) == 0 ? 1 + draw_below(run, sim->options.steps / 2) : UINT32_MAX;
+    run->bursts_left = draw_below(run, 3) == 0 ? 1 + draw_below(run, sim->options.steps / 2) +
+                                                     (sim->plan.has_single_faults ? sim->options.steps / 2 : 0)
+                                               : UINT32_MAX;
     run->log_dbs[1] = run->log_dbs[3] = draw_below(run, 2) == 0 ? 0 : 1 + draw_below(run, CAKE_REDIS_DBS_MAX - 1);
     run->scratch_db = run->log_dbs[1] == 1 ? 2 : 1;
     run->has_events = draw_below(run, 2) == 0;

@@ -1,4 +1,5 @@
 /* What happens in scenes. Each function is one event, or a few that have to follow each other closely. */
+#include "sim/chaos.h"
 #include "sim/workloads/scenes.h"
 #include "store/replicas/peers.h"
 #include "store/replicas/removal.h"
@@ -281,10 +282,10 @@ static void lose_answered(cake__trial_t *trial)
     alone |= UINT64_C(1) << (next->id - 1);
     if (other->state == CAKE__IS_UP && below(trial, 2) == 0) {
         alone |= UINT64_C(1) << (other->id - 1);
-        cake__disk_hang(&other->disk, (1 + below(trial, 3000)) * CAKE_NS_PER_MS);
+        cake__hang_disk_for(other, 1 + below(trial, 3000));
     }
     split(trial, alone);
-    while ((op->state == CAKE__OP_PENDING || other->disk.is_hanging) && !cake__has_failed(trial))
+    while ((op->state == CAKE__OP_PENDING || cake__host_is_disk_hung(other->host)) && !cake__has_failed(trial))
         cake__world_run_for(trial->world, 10 * CAKE_NS_PER_MS);
 }
 

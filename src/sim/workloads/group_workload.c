@@ -114,8 +114,7 @@ static bool is_in_history(const chain_group_t *group, chain_value_t value)
 
 static bool is_out_of_memory(const chain_run_t *run)
 {
-    cake__trial_t *trial = run->trial;
-    return trial->is_chaotic && cake__chance(trial, CAKE__TRIAL_DRAW_WORKLOAD, trial->plan.net.alloc_fail_rate);
+    return cake__world_fails_alloc(run->trial->world);
 }
 
 static int chain_copy(void *state, void **out)
@@ -267,16 +266,18 @@ static void check_result(const chain_request_t *request, cake_slice_t bytes)
 
 static bool is_error_explained(const chain_request_t *request, int err)
 {
-    const cake__trial_t *trial = request->node->trial;
+    cake__trial_t *trial = request->node->trial;
+    const cake__needs_t needs =
+        cake__needs_of_groups(request->node, request->sent_ns, cake__observed_group(trial, request->group->name));
     if (cake__waive_second_group(trial))
         return true;
     if (request->must_succeed) /* A rescue may have lost the node's session. */
         return cake__waive(trial, "unchecked-rescued-group", request->group->is_rescued && err == CAKE_EUNCERTAIN);
     if (err == CAKE_ENOTENOUGHNODES || (err == CAKE_EUNCERTAIN && !request->is_query))
-        return cake__excuse_error(trial, CAKE__BY_ANY_FAULT, request->sent_ns);
+        return cake__excuse_unavailable(&needs);
     if (err == CAKE_ECLOSED)
-        return request->node->state != CAKE__IS_UP && cake__excuse_error(trial, CAKE__BY_HOST, request->sent_ns);
-    return err == CAKE_ENOMEM && cake__excuse_error(trial, CAKE__BY_ALLOC, request->sent_ns);
+        return request->node->state != CAKE__IS_UP && cake__excuse_error(&needs, CAKE__BY_HOST);
+    return err == CAKE_ENOMEM && cake__excuse_error(&needs, CAKE__BY_ALLOC);
 }
 
 static void finish_request(chain_request_t *request, chain_outcome_t outcome)
@@ -424,7 +425,7 @@ static void end_run(void *arg)
 static void send_burst(void *arg, cake_sim_t *sim, uint16_t node_id, cake_node_t *node, cake_store_t *store)
 {
     chain_run_t *run = arg;
-    for (uint64_t left = 1 + draw_below(run, 3); left > 0; left--)
+    for (uint64_t left = 1 + draw_below(run, 2 + sim->plan.crowd); left > 0; left--)
         send_any_request(&run->groups[draw_below(run, 1 + draw_below(run, run->group_count))], sim->nodes[node_id - 1]);
     if (run->deletions != NULL && sim->is_chaotic && sim->nodes[node_id - 1]->state == CAKE__IS_UP)
         cake__deletion_run_step(run->deletions, sim->nodes[node_id - 1]);

@@ -202,7 +202,7 @@ int cake__rescue_replica(cake__trial_node_t *node, cake__observed_group_t *group
     node->trial->result->rescues++;
     cake__observe_groups(node);
     group->rescued_term = group->states[node->id - 1].term;
-    group->commit_index = 0;
+    group->commit_index = group->leader_term = 0;
     return 0;
 }
 
@@ -296,7 +296,7 @@ void cake__trial_groups_plan(cake__trial_t *trial)
         all->machines[all->options.machine_count++] = *cake_redis_shard_machine();
     all->options.timeout_ms = 4000 + draw_below(trial, 6000);
     all->options.replace_after_ms = 500 + draw_below(trial, 8000);
-    all->options.snapshot_after_bytes = UINT64_C(128) << draw_below(trial, 8);
+    all->options.snapshot_after_bytes = UINT64_C(128) * trial->plan.crowd << draw_below(trial, 8);
     all->has_eager_windows = all->options.timeout_ms % 2 == 0;
     all->drain_ms = trial->plan.kinds != 0 && draw_below(trial, 3) == 0 ? 3000 : 0;
     if (cake__has_operator_workload(trial))

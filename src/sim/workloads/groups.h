@@ -7,7 +7,7 @@
 #ifndef CAKE_SIM_WORKLOADS_GROUPS_H
 #define CAKE_SIM_WORKLOADS_GROUPS_H
 
-#include "sim/sim.h"
+#include "sim/needs.h"
 
 #define CAKE__TRIAL_MACHINES_MAX 64u
 
@@ -28,6 +28,9 @@ typedef struct cake__observed_group {
     uint64_t incarnation;      /* The other members describe this incarnation, which is the latest one reported. */
     uint64_t outdated_holders; /* These nodes had a replica of an earlier incarnation in their latest report. */
     bool may_be_deleted;       /* A replica has reported a deletion. */
+    uint64_t leader_term;      /* The next two members come from the reports of the leader of this term. */
+    cake__role_t voters;
+    cake__role_t essential; /* These nodes are the leader, and any voter without which the group has no majority. */
     cake_group_state_t states[CAKE__TRIAL_NODES_MAX];
 } cake__observed_group_t;
 

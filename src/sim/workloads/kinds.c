@@ -59,12 +59,31 @@ static cake__fate_t fate_after(int err)
     }
 }
 
+static bool is_expected(const cake__ask_t *ask, int err)
+{
+    const cake__needs_t needs =
+        cake__kind_needs(ask->node, ask->span.asked_ns, ask->place, ask->act.has_quorum ? CAKE_QUORUM : CAKE_NONE);
+    switch (err) {
+    case 0:
+    case CAKE_ENOTFOUND:
+    case CAKE_ECONFLICT:
+        return true;
+    case CAKE_EVERSION:
+        return cake__waive(ask->node->trial, "error-of-old-version", cake__may_miss_features(ask->node->trial));
+    default:
+        return cake__excuse_store_error(&needs, err);
+    }
+}
+
 /* The process has not given later timestamps, so the act has none. */
 static void end_act(cake__ask_t *ask, int err, cake_hlc_t timestamp)
 {
     struct cake__kinds *kinds = ask->node->trial->kinds;
     cake__act_t *act = &ask->act;
     cake__span_end(&ask->span, ask->node, ++kinds->events);
+    if (!is_expected(ask, err))
+        cake__violation(ask->node->trial, "answers", "operation %u on a data type failed unexpectedly with %s",
+                        (unsigned)act->number, cake_err_name(err));
     act->fate = fate_after(err);
     cake__count_result(ask->node->trial, err);
     act->has_quorum = act->has_quorum && err == 0;

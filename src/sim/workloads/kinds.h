@@ -8,6 +8,7 @@
 #define CAKE_SIM_WORKLOADS_KINDS_H
 
 #include "sim/model.h"
+#include "sim/needs.h"
 
 #include <datacake/types.h>
 
@@ -160,5 +161,13 @@ void cake__kinds_free_ask(cake__ask_t *ask);
 /* Checks that the model allows the call to have found `shown`. */
 void cake__kinds_check(cake__ask_t *ask, cake__shown_t shown);
 void cake__kinds_read(cake__trial_node_t *node, uint32_t place);
+
+/* The sharded keyspaces of this workload follow those of clients.c. */
+static inline cake__needs_t cake__kind_needs(const cake__trial_node_t *node, uint64_t sent_ns, uint32_t place,
+                                             cake_consistency_t level)
+{
+    return cake__needs_of_store(node, sent_ns, node->trial->plan.keyspaces + cake__kind_space(place), CAKE__ANY_KEY,
+                                level);
+}
 
 #endif

@@ -47,6 +47,7 @@ static void restart_calm(cake__trial_t *trial)
 void cake__operator_start(cake__trial_node_t *node)
 {
     node->is_out_of_service = false;
+    node->is_drained = false;
     restart_calm(node->trial);
     if (node->state == CAKE__IS_DOWN)
         cake__node_up(node, true);
@@ -54,6 +55,7 @@ void cake__operator_start(cake__trial_node_t *node)
 
 void cake__operator_kill(cake__trial_node_t *node)
 {
+    node->settled_ns = node->is_out_of_service ? node->settled_ns : 0;
     node->is_out_of_service = true;
     restart_calm(node->trial);
     if (node->state != CAKE__IS_DOWN)
@@ -64,6 +66,7 @@ static void stop_node(cake__operator_run_t *run, cake__trial_node_t *node)
 {
     cake__trial_t *trial = run->trial;
     node->is_out_of_service = true;
+    node->settled_ns = 0;
     if (node->state == CAKE__IS_UP && draw_below(run, 2) == 0) {
         const uint64_t until_ns = cake__world_now_ns(trial->world) + CAKE__OPERATOR_NS;
         cake__node_leave(node);
@@ -73,6 +76,15 @@ static void stop_node(cake__operator_run_t *run, cake__trial_node_t *node)
             cake__violation(trial, "progress", "node %u does not stop", node->id);
     }
     cake__operator_kill(node);
+}
+
+/* After a procedure, its removed nodes and replaced disks no longer excuse errors. */
+static void end_procedure(cake__trial_t *trial)
+{
+    for (uint32_t i = 0; i < trial->node_count; i++) {
+        if (trial->nodes[i]->settled_ns == 0)
+            trial->nodes[i]->settled_ns = cake__world_now_ns(trial->world);
+    }
 }
 
 static void forfeit_local_writes(cake__trial_node_t *node)
@@ -87,6 +99,7 @@ void cake__operator_replace_disk(cake__operator_run_t *run, cake__trial_node_t *
     run->trial->result->disk_losses++;
     node->has_lost_disk = true;
     node->has_counted = false;
+    node->settled_ns = 0;
     node->write_floor = 0;
     cake__settings_lose_copy(node);
     if (has_copy)
@@ -245,11 +258,12 @@ static void return_fenced_node(cake__operator_run_t *run, cake__trial_node_t *no
 }
 
 /* The operator confirms only if the remaining nodes are too few for the voters. */
-static cake__instruction_t removal_of(cake__operator_run_t *run, const cake__trial_node_t *node, uint32_t remaining)
+static cake__instruction_t removal_of(cake__operator_run_t *run, cake__trial_node_t *node, uint32_t remaining)
 {
+    node->is_drained = !node->is_out_of_service;
     run->trial->result->forgotten++;
     return (cake__instruction_t){
-        .operation = {.action = CAKE_CLUSTER_FORGET, .node_id = node->id, .drain = !node->is_out_of_service},
+        .operation = {.action = CAKE_CLUSTER_FORGET, .node_id = node->id, .drain = node->is_drained},
         .may_confirm = remaining < run->database->replicas || remaining < cake__most_shard_replicas(run->trial)};
 }
 
@@ -385,7 +399,7 @@ void cake__operator_forget_logs(cake__operator_run_t *run)
         cake__observed_group_t *group = CAKE_CONTAINER_OF(link, cake__observed_group_t, link);
         cake__map_free(&group->leaders);
         memset(group->states, 0, sizeof group->states);
-        group->commit_index = 0;
+        group->commit_index = group->leader_term = 0;
         if (strcmp(group->name, CAKE_REDIS_GROUP) != 0)
             group->id = group->incarnation = 0;
     }
@@ -579,6 +593,7 @@ static void resize_cluster(cake__operator_run_t *run, uint32_t size)
     while (!cake__has_failed(trial) && cake__member_count(trial) > size) {
         cake__storm_begin(run);
         drain_nodes(run, 1);
+        end_procedure(trial);
     }
 }
 
@@ -598,5 +613,6 @@ void cake__run_procedures(cake__operator_run_t *run)
         while (!try_any_procedure(run))
             continue;
         cake__settings_end_loss(run->trial);
+        end_procedure(run->trial);
     }
 }

@@ -6,7 +6,7 @@
 #include <stdio.h>
 
 #define PATIENCE_MS    3000u
-#define REQUESTS_MAX   600u /* The clients of a run that hangs stop here, which keeps the histories short. */
+#define STEPS_MAX      600u /* The clients of a run that hangs stop here, which keeps the histories short. */
 #define PROBE_MS       2000u
 #define SKEW_MAX_MS    100u
 #define LATENCY_MAX_NS (40 * CAKE_NS_PER_MS)
@@ -25,7 +25,7 @@ void cake__operator_plan(cake__trial_t *trial)
     const uint32_t divisor = 2u << cake__below(trial, CAKE__TRIAL_DRAW_WORKLOAD, 3);
     uint32_t *const durations[] = {&plan->partition_ms, &plan->partition_len_ms, &plan->pause_ms, &plan->pause_len_ms,
                                    &plan->slow_ms,      &plan->crash_ms,         &plan->stop_ms,  &plan->down_len_ms,
-                                   &plan->full_ms,      &plan->full_len_ms};
+                                   &plan->full_ms,      &plan->full_len_ms,      &plan->hang_ms,  &plan->gray_len_ms};
     for (size_t i = 0; i < CAKE_COUNT_OF(durations); i++)
         *durations[i] = shorten(*durations[i], divisor);
     plan->kinds &= ~(uint32_t)(CAKE_SIM_DUPLICATE_ID | CAKE_SIM_DUPLICATE_STORE);
@@ -57,7 +57,7 @@ static void falsify_clock(cake__operator_run_t *run)
 {
     cake__trial_t *trial = run->trial;
     cake__trial_node_t *node = cake__draw_member(trial, CAKE__TRIAL_DRAW_WORKLOAD);
-    const int64_t error_ms = INT64_C(4000) << cake__operator_below(run, 11);
+    const int64_t error_ms = INT64_C(125) << cake__operator_below(run, 16);
     const bool is_ahead = cake__operator_below(run, 2) == 0;
     if ((trial->plan.kinds & CAKE_SIM_CLOCK) == 0 || cake__member_count(trial) < 3 || node->state != CAKE__IS_UP)
         return;
@@ -75,8 +75,6 @@ void cake__storm_begin(cake__operator_run_t *run)
     cake__note(trial, "a storm begins");
     run->storm_ends_ns = cake__world_now_ns(trial->world) + (500 + cake__operator_below(run, 6000)) * CAKE_NS_PER_MS;
     trial->disks_hold = false;
-    for (uint32_t i = 0; i < trial->node_count; i++)
-        trial->nodes[i]->disk.may_fail = true;
     cake__chaos_start(trial);
     falsify_clock(run);
 }
@@ -105,21 +103,12 @@ void cake__operator_pass(cake__operator_run_t *run, uint64_t duration_ms)
 
 /* ---- Clients ----------------------------------------------------------------------------------------------------- */
 
-static void on_client(void *arg)
+static void send_request(cake__operator_run_t *run)
 {
-    cake__operator_run_t *run = arg;
     cake__trial_t *trial = run->trial;
-    if (cake__has_failed(trial) || trial->result->steps >= REQUESTS_MAX)
-        return;
-    const uint64_t delay_ms = 1 + cake__operator_below(run, 2 * run->client_ms);
-    cake__world_at(trial->world, cake__world_now_ns(trial->world) + delay_ms * CAKE_NS_PER_MS, on_client, run);
     cake__trial_node_t *node = trial->nodes[cake__operator_below(run, trial->node_count)];
     if (run->are_clients_paused || node->is_out_of_service || node->state != CAKE__IS_UP)
         return;
-    if (++trial->result->steps % 8 == 0)
-        cake__check_datasets(run->database);
-    if (run->database->sharded != NULL)
-        cake__check_owners(run->database);
     const uint32_t choice = cake__operator_below(run, 3);
     if (choice == 0 && (trial->shards == NULL || trial->shards->is_created))
         cake__ask_store(node);
@@ -127,6 +116,25 @@ static void on_client(void *arg)
         cake__ask_registers(node);
     else
         cake__send_any(run->database, node, PATIENCE_MS);
+}
+
+static void on_client(void *arg)
+{
+    cake__operator_run_t *run = arg;
+    cake__trial_t *trial = run->trial;
+    if (cake__has_failed(trial) || trial->result->steps >= STEPS_MAX || !cake__may_send_more(run->database))
+        return;
+    const uint64_t delay_ms = 1 + cake__operator_below(run, 2 * run->client_ms);
+    cake__world_at(trial->world, cake__world_now_ns(trial->world) + delay_ms * CAKE_NS_PER_MS, on_client, run);
+    if (run->are_clients_paused || cake__member_count(trial) == 0)
+        return;
+    if (++trial->result->steps % 8 == 0)
+        cake__check_datasets(run->database);
+    if (run->database->sharded != NULL)
+        cake__check_owners(run->database);
+    for (uint32_t left = 1 + cake__operator_below(run, trial->plan.crowd); left > 0; left--)
+        send_request(run);
+    cake__send_crowd(run->database, PATIENCE_MS);
 }
 
 static bool have_requests_ended(cake__trial_t *trial, char *why, size_t size)

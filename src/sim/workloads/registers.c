@@ -39,32 +39,34 @@ static bool is_late_retry(const cake__wish_t *wish)
            cake__world_now_ns(wish->history->trial->world) - wish->began_ns >= RETRY_MS * CAKE_NS_PER_MS;
 }
 
-/* A wait can report an unchanged version only after a majority has responded to its first read. */
+/* A wait can report an unchanged version only after a majority has responded to its first read, which may follow the
+ * earlier calls of its node. */
 static bool is_wait_too_short(const cake__wish_t *wish)
 {
+    const cake__trial_t *trial = wish->history->trial;
     return wish->request.verb == CAKE_REGISTER_WAIT &&
-           wish->request.timeout_ms * CAKE_NS_PER_MS < CALL_FLIGHTS * wish->history->trial->plan.latency_max_ns;
+           wish->request.timeout_ms * CAKE_NS_PER_MS < CALL_FLIGHTS * trial->plan.crowd * trial->plan.latency_max_ns;
 }
 
 static bool is_explained(const cake__wish_t *wish, const cake__trial_node_t *node, int err)
 {
     const cake__trial_t *trial = wish->history->trial;
+    const cake__needs_t needs = cake__needs_of_registers(node, wish->began_ns);
     switch (err) {
     case CAKE_EUNCERTAIN:
-        return !cake__is_reading(wish) && (cake__excuse_unavailable(trial, wish->began_ns) ||
-                                           cake__waive(trial, "error-on-late-retry", is_late_retry(wish)));
+        return !cake__is_reading(wish) &&
+               (cake__waive(trial, "error-on-late-retry", is_late_retry(wish)) || cake__excuse_unavailable(&needs));
     case CAKE_ENOTENOUGHNODES:
-        return cake__excuse_unavailable(trial, wish->began_ns) ||
-               cake__waive(trial, "error-on-short-wait", is_wait_too_short(wish));
+        return cake__waive(trial, "error-on-short-wait", is_wait_too_short(wish)) || cake__excuse_unavailable(&needs);
     case CAKE_ECLOSED:
-        return cake__excuse_unavailable(trial, wish->began_ns);
+        return cake__excuse_unavailable(&needs);
     case CAKE_ENOMEM:
-        return cake__excuse_error(trial, CAKE__BY_ALLOC, wish->began_ns);
+        return cake__excuse_error(&needs, CAKE__BY_ALLOC);
     case CAKE_EDRIFT:
-        return cake__excuse_error(trial, CAKE__BY_CLOCK, wish->began_ns);
+        return cake__excuse_error(&needs, CAKE__BY_CLOCK);
     case CAKE_EDUPLICATE:
-        return cake__excuse_error(trial, CAKE__BY_DUPLICATE, wish->began_ns) ||
-               cake__waive(trial, "error-on-removed-node", trial->nodes[node->id - 1]->is_out_of_service) ||
+        return cake__excuse_error(&needs, CAKE__BY_DUPLICATE) ||
+               cake__waive(trial, "error-on-removed-node", node->is_out_of_service || node->is_drained) ||
                cake__waive(trial, "error-with-two-acceptor-sets", trial->registers->acceptors.has_two_sets);
     default:
         return false;

@@ -56,7 +56,9 @@ typedef struct cake__history {
 typedef struct cake__acceptors {
     cake__configuration_t *seen; /* all that any node has known */
     size_t count, capacity;
-    uint64_t formed_ns; /* A node has learned the first of these configurations at this time. */
+    uint64_t formed_ns;  /* A node has learned the first of these configurations at this time. */
+    uint64_t changed_ns; /* A node has learned the latest configuration at this time. */
+    size_t lost_count;   /* This many configurations were known when the acceptors lost their registers. */
     bool has_two_sets;
 } cake__acceptors_t;
 

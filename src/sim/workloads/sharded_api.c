@@ -27,12 +27,13 @@ static bool note_result(cake__demand_t *demand, int err)
     demand->outcome = err == 0                 ? CAKE__DEMAND_SUCCEEDED
                       : err == CAKE_EUNCERTAIN ? CAKE__DEMAND_UNCERTAIN
                                                : CAKE__DEMAND_REJECTED;
+    const cake__needs_t needs = cake__needs_of_demand(run, demand);
     const bool is_invalid = err == CAKE_EINVAL || err == CAKE_ECORRUPT;
     const bool is_regular = err == 0 || err == CAKE_ECONFLICT ||
                             cake__waive(run->trial, "error-over-maxmemory", err == CAKE_ENOSPC && run->policy != NULL);
-    const bool is_excused = !is_regular && !is_invalid &&
-                            (err == CAKE_ENOMEM ? cake__excuse_error(run->trial, CAKE__BY_ALLOC, demand->sent_ns)
-                                                : cake__excuse_outage(run, demand));
+    const bool is_excused =
+        !is_regular && !is_invalid &&
+        (err == CAKE_ENOMEM ? cake__excuse_error(&needs, CAKE__BY_ALLOC) : cake__excuse_outage(run, demand));
     (void)cake__demand_require(run, demand->number, is_regular || is_excused, "has failed unexpectedly");
     return err == 0;
 }

@@ -20,6 +20,8 @@ static uint32_t draw_below(const cake__consistent_run_t *run, uint64_t bound)
 static void aim_fault(cake__consistent_run_t *run, cake__trial_node_t *node)
 {
     const uint32_t choice = draw_below(run, 3), duration_ms = 500 + draw_below(run, 4000);
+    if (!cake__is_fault_due(run->trial))
+        return;
     run->sharded->aimed_faults_left--;
     if (choice == 0)
         cake__chaos_crash(node);

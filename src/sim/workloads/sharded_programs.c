@@ -179,7 +179,7 @@ typedef struct text {
 typedef enum key_style { KEY_DECLARED, KEY_LITERAL, KEY_COMPUTED, KEY_STYLES } key_style_t;
 
 typedef struct draft {
-    const cake__episode_t *episode;
+    cake__episode_t *episode;
     cake__program_t *program;
     unsigned duration_ms;
     char type;
@@ -209,12 +209,6 @@ static void append(text_t *text, const char *format, ...)
     CAKE_ASSERT(text->len < sizeof text->bytes);
 }
 
-/* A shard ignores the time of a transaction if its own clock is far from that time. */
-static bool has_one_time(const cake__consistent_run_t *run)
-{
-    return (run->trial->plan.kinds & CAKE_SIM_CLOCK) == 0;
-}
-
 static bool is_lease(char type)
 {
     return strchr(LEASE_TYPES, type) != NULL;
@@ -230,11 +224,12 @@ void cake__draw_key_types(cake__episode_t *episode)
 {
     static const char types[] = "cclllsszzhfxy" LEASE_TYPES;
     const cake__consistent_run_t *run = episode->run;
-    const bool has_leases = run->policy == NULL && has_one_time(run);
+    const bool has_leases = run->policy == NULL;
     const size_t lasting = strlen(types) - strlen(LEASE_TYPES);
     episode->types[0] = episode->types[1] = types[cake__consistent_below(run, has_leases ? strlen(types) : lasting)];
     if (cake__consistent_below(run, 3) == 0)
         episode->types[1] = types[cake__consistent_below(run, lasting)];
+    episode->compares_clocks = is_lease(episode->types[0]);
 }
 
 /* ---- Templates --------------------------------------------------------------------------------------------------- */
@@ -330,6 +325,7 @@ static void add_command(draft_t *draft, const template_t *template)
 static void add_statement(draft_t *draft, const template_t *template)
 {
     draft->script_writes |= (template->flags & WRITES) != 0;
+    draft->episode->compares_clocks |= (template->flags & COMPARES_CLOCKS) != 0;
     append(&draft->text, "do\t");
     for (unsigned i = 0; i < KEYS_PER_TYPE; i++) {
         if (strstr(template->text, (const char[]){'$', (char)('a' + i), '\0'}) == NULL)
@@ -359,8 +355,7 @@ static void add_script(draft_t *draft)
 {
     const bool only_reads = draw_below(draft, 4) == 0;
     const cake__consistent_run_t *run = draft->episode->run;
-    const unsigned excluded = COUNTS_LEASES | (only_reads ? WRITES : 0) | (cake__may_scripts_fail(run) ? CATCHES : 0) |
-                              (has_one_time(run) ? 0 : COMPARES_CLOCKS);
+    const unsigned excluded = COUNTS_LEASES | (only_reads ? WRITES : 0) | (cake__may_scripts_fail(run) ? CATCHES : 0);
     draft->is_script = true;
     draft->is_function = cake__has_library(run) && draw_below(draft, 3) == 0;
     draft->script_writes = false;
@@ -446,7 +441,7 @@ static void add_watched_read(draft_t *draft)
     add_command(draft, read);
 }
 
-void cake__draw_program(const cake__episode_t *episode, cake__program_t *program)
+void cake__draw_program(cake__episode_t *episode, cake__program_t *program)
 {
     const cake__program_role_t role = program->role;
     draft_t draft = {.episode = episode, .program = program};

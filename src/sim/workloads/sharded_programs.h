@@ -44,8 +44,9 @@ typedef struct cake__episode {
     struct cake__episode *next;
     cake__consistent_run_t *run;
     uint32_t number;
-    char prefix[16]; /* All keys start with this text. */
-    char types[2];   /* The programs use keys of these types, and strings. */
+    char prefix[16];      /* All keys start with this text. */
+    char types[2];        /* The programs use keys of these types, and strings. */
+    bool compares_clocks; /* A reply may show whether several shards have used the same time. */
     uint32_t count;
     cake__program_t programs[CAKE__EPISODE_PROGRAMS];
 } cake__episode_t;
@@ -53,7 +54,7 @@ typedef struct cake__episode {
 /* sharded_programs.c */
 void cake__draw_key_types(cake__episode_t *episode);
 /* The program must have its role and its number, and no commands. */
-void cake__draw_program(const cake__episode_t *episode, cake__program_t *program);
+void cake__draw_program(cake__episode_t *episode, cake__program_t *program);
 bool cake__has_library(const cake__consistent_run_t *run);
 
 /* check_programs.c */

@@ -152,17 +152,6 @@ bool cake__sharded_settle(cake__consistent_run_t *run)
     return cake__await(trial, "shards", cake__are_shards_settled, within_ns) && cake__await_recovery(trial);
 }
 
-/* An error fails the run when it arrives, but a request can also stay without a reply. */
-static void check_replies(cake__consistent_run_t *run)
-{
-    CAKE__PIPELINES_FOR_EACH(pipeline, run)
-    {
-        (void)cake__demand_require(run, pipeline->next,
-                                   pipeline->next == pipeline->end || pipeline->patience_ms < CAKE__PATIENCE_MS,
-                                   "has not received a reply, although no fault has occurred");
-    }
-}
-
 static void check_lasting_keys(cake__consistent_run_t *run, const cake__demand_t *write)
 {
     unsigned count = 0;
@@ -187,8 +176,6 @@ void cake__sharded_check(cake__consistent_run_t *run)
     cake__end_episodes(run);
     if (!cake__sharded_settle(run))
         return;
-    if (!cake__may_requests_fail(run))
-        check_replies(run);
     cake__check_cell_history(run);
     for (uint32_t i = 1; i < run->demand_count; i++) {
         if (run->demands[i]->kind == CAKE__DEMAND_SPREAD && run->demands[i]->verb == CAKE__ADD_LASTING)

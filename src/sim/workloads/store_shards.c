@@ -41,7 +41,8 @@ void cake__store_shards_new(cake__trial_t *trial)
         trial->options.nodes = nodes;
     if (has_operator)
         trial->workload = *cake_sim_operator_workload();
-    else if (trial->options.writes == 0)
+    trial->has_default_writes = !has_operator && trial->options.writes == 0;
+    if (trial->has_default_writes)
         trial->options.writes = DEFAULT_WRITES;
 }
 

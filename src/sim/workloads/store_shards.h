@@ -14,7 +14,7 @@
 #include <datacake/backup.h>
 #include <datacake/cluster.h>
 
-#include "sim/sim.h"
+#include "sim/needs.h"
 #include "store/sharding/shards.h"
 
 #define CAKE__SHARDED_SPACES_MAX 4u /* The clients of clients.c use at most this many keyspaces. */
@@ -92,7 +92,7 @@ void cake__upgrade_plan(cake__trial_t *trial);
 bool cake__is_old_node(const cake__trial_node_t *node); /* Returns whether its latest start was of version 0.4.0. */
 cake__version_t cake__old_version(void);
 /* Returns whether a replica of version 0.4.0 explains CAKE_EVERSION for a request, and counts a waiver. */
-bool cake__excuse_old_version(const cake__trial_t *trial, uint64_t sent_ns);
+bool cake__excuse_old_version(const cake__needs_t *needs);
 /* Checks that the node's plan has no change of the keyspace that a replica of version 0.4.0 could not read. */
 void cake__check_upgrade(cake__trial_node_t *node, const cake__sharded_t *keyspace);
 

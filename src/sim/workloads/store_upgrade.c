@@ -34,14 +34,15 @@ cake__version_t cake__old_version(void)
 }
 
 /* An upgrade is a restart, and further faults may delay the news of it. */
-bool cake__excuse_old_version(const cake__trial_t *trial, uint64_t sent_ns)
+bool cake__excuse_old_version(const cake__needs_t *needs)
 {
+    const cake__trial_t *trial = needs->node->trial;
     if (trial->shards == NULL || !trial->shards->has_upgrade)
         return false;
     bool has_old_node = false;
     for (uint32_t i = 0; i < trial->first_count; i++)
         has_old_node |= cake__is_old_node(trial->nodes[i]);
-    return cake__waive(trial, "error-of-old-version", has_old_node) || cake__excuse_unavailable(trial, sent_ns);
+    return cake__waive(trial, "error-of-old-version", has_old_node) || cake__excuse_unavailable(needs);
 }
 
 void cake__check_upgrade(cake__trial_node_t *node, const cake__sharded_t *keyspace)
