@@ -8,6 +8,8 @@
 
 #include <stdio.h>
 
+#define TOLERANCE_PARTS 25u /* A shard of a database with large buckets may be 4% away from its share. */
+
 const cake__object_t *cake__find_in_shards(const cake__consistent_run_t *run, unsigned db, cake_slice_t key)
 {
     CAKE__MEMBERS_FOR_EACH(node, run->trial)
@@ -118,9 +120,34 @@ static bool has_foreign_key(const cake__shard_state_t *shard_state, unsigned db)
     return false;
 }
 
+/* Returns the sum of the weights (bucket_map.h) of these buckets, or of all buckets if the set is NULL. */
+static uint64_t weigh_buckets(const cake__bucket_weights_t *weights, const cake__bucket_set_t *buckets)
+{
+    uint64_t sum = 0, known = 0, load = 0, unknown = 0;
+    for (unsigned bucket = 0; bucket < CAKE__BUCKETS; bucket++) {
+        const uint32_t weight = weights == NULL ? 0 : weights->of[bucket];
+        sum += weight;
+        known += weight != 0;
+        if (buckets == NULL || cake__bucket_set_has(buckets, bucket)) {
+            load += weight;
+            unknown += weight == 0;
+        }
+    }
+    return load + unknown * (known == 0 ? 1 : sum / known);
+}
+
+/* The shards share a database by size, so a shard with a large bucket owns fewer buckets. The weights are those of the
+ * planner, because a shard does not weigh its buckets again after a small change. */
+static bool has_share(const cake__bucket_weights_t *weights, const cake__bucket_set_t *owned, unsigned holders)
+{
+    const uint64_t total = weigh_buckets(weights, NULL), load = weigh_buckets(weights, owned), share = total / holders;
+    const uint64_t tolerance = share * holders > CAKE__BUCKETS ? share / TOLERANCE_PARTS : 0;
+    return load + tolerance >= share && load <= cake__max_u64(share + tolerance, (total + holders - 1) / holders);
+}
+
 /* Returns what the shard still has to do, or NULL. The function adds the shard's buckets to *total. */
-static const char *find_problem(const cake__consistent_run_t *run, const cake__shard_state_t *shard_state,
-                                unsigned *total)
+static const char *find_problem(const cake__consistent_run_t *run, const cake__planner_t *planner,
+                                const cake__shard_state_t *shard_state, unsigned *total)
 {
     const uint32_t dbs = wanted_dbs(run);
     const unsigned nodes = cake__member_count(run->trial);
@@ -136,13 +163,24 @@ static const char *find_problem(const cake__consistent_run_t *run, const cake__s
         return "does not follow the option";
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
         const cake__bucket_set_t owned = cake__buckets_of(&shard_state->maps, db, shard_state->number);
-        const unsigned count = cake__bucket_set_count(&owned), holders = (dbs >> db & 1) != 0 ? nodes : 1;
-        const unsigned buckets = ((dbs >> db & 1) != 0) == (shard_state->number != CAKE__HOME) ? CAKE__BUCKETS : 0;
-        if (count < buckets / holders || count > (buckets + holders - 1) / holders)
+        const unsigned count = cake__bucket_set_count(&owned);
+        const bool is_sharded = (dbs >> db & 1) != 0, is_home = shard_state->number == CAKE__HOME;
+        if (is_sharded && !is_home ? !has_share(planner == NULL ? NULL : planner->weights[db], &owned, nodes)
+                                   : count != (is_home && !is_sharded ? CAKE__BUCKETS : 0))
             return "does not own its share of the buckets";
         if (has_foreign_key(shard_state, db))
             return "has a key that it does not own";
         *total += count;
+    }
+    return NULL;
+}
+
+/* Returns NULL if the home group has no leader. */
+static const cake__planner_t *find_planner(const cake__shard_t *const *leaders, size_t count)
+{
+    for (size_t i = 0; i < count; i++) {
+        if (leaders[i]->number == CAKE__HOME)
+            return &leaders[i]->consistent->sharding.planner;
     }
     return NULL;
 }
@@ -172,7 +210,7 @@ bool cake__are_shards_settled(cake__trial_t *trial, char *why, size_t size)
     if (count_groups(trial, cake__min_u64(run->replicas, cake__member_count(trial))) < groups)
         return false;
     for (size_t i = 0; i < count; i++) {
-        const char *problem = find_problem(run, &leaders[i]->runner->shard_state, &total);
+        const char *problem = find_problem(run, find_planner(leaders, count), &leaders[i]->runner->shard_state, &total);
         if (problem != NULL) {
             snprintf(why, size, "shard %u %s", leaders[i]->number, problem);
             return false;
