@@ -28,6 +28,8 @@ def section_python() -> Iterator[Step]:
     from_source, tutorial = LOGS / "python-from-source", "docs/start/python-tutorial.md"
     yield Step("python/tests", ["scripts/check-python", "tests", "build/gcc", PYTHON_ENVIRONMENT], needs=WHEEL,
                cost=100)
+    yield Step("python/matrix", [PYTHON_ENVIRONMENT / "bin/python", "-B", "tests/operations/matrix_test.py", BIN,
+                                 "--python"], needs=WHEEL)
     yield Step("python/tutorial", follow_pages(PYTHON_ENVIRONMENT, tutorial), needs=WHEEL, cost=50)
     committed = Inputs(text=tree.git("rev-parse", "HEAD^{tree}") or "")  # pip installs the last commit.
     yield Step("python/source", ["scripts/check-python", "source", "build/gcc", from_source], Kind.PARALLEL, WHEEL,

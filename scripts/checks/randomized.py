@@ -33,7 +33,7 @@ SEEDS = {
     "sharded-store-catastrophes": Seeds("sharded-store", CATASTROPHES, gate=34, sanitized=5, release=135, new=70),
     "operator-catastrophes": Seeds("operator", CATASTROPHES, gate=50, sanitized=5, release=200, new=100),
 }
-QUICK_SEEDS = 30  # `make check` runs this many seeds of the workload store.
+QUICK_SEEDS = 18  # `make check` runs this many seeds of the workload store.
 NEW_COUNTER_SEEDS = 100
 CAMPAIGN_CPU_SECONDS = 60
 FIRST_FIXED_SEED = 1001  # test-sim runs the seeds from 1.

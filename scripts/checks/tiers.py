@@ -30,7 +30,7 @@ QUICK_OMITS = r"test-(fetch|soak|page|https|server|manual|membership_.*|rpc_inte
 
 # Every gate runs the steps that match, and the short unit tests under ASan, except for the steps with triggers.
 EVERY_GATE = [*STATIC, "tidy/*", "lint/changed-c", "clang/syntax", "gcc/*", "sim/*", "mutants/changed", "install/*",
-              "python/tests", "docs/demo", "docs/readme", "upgrade/*-samples",
+              "python/tests", "python/matrix", "docs/demo", "docs/readme", "upgrade/*-samples",
               *(f"upgrade/{RELEASES[-1]}-{name}" for name in ("symbols", "cluster-*", "soak"))]
 ONLY_LONG = ["sim/gcc-and-clang", "asan/test-soak", "asan/test-sim", "asan/test-counters"]
 ONLY_RELEASE = ["sim/*-more"]
