@@ -85,15 +85,25 @@ void cake__size_scan_reset(cake__shard_state_t *shard_state)
     shard_state->size_scan = (cake__size_scan_t){.db = 0};
 }
 
+/* A database this small may never be walked, but all its buckets are light. If their weights stayed unknown, the
+ * planner would assume that an empty shard is as full as the others. Without a map, no shard owns a bucket yet. */
+static bool is_small(const cake__shard_state_t *shard_state, unsigned db)
+{
+    return (shard_state->sharded_dbs >> db & 1) != 0 && shard_state->maps.dbs[db] != NULL &&
+           shard_state->dataset->dbs[db]->bytes <= CAKE__WEIGHT_BYTES;
+}
+
 void cake__weights_encode(const cake__shard_state_t *shard_state, cake__buf_t *out)
 {
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
         const cake__bucket_weights_t *weights = shard_state->size_scan.weights[db];
-        for (unsigned bucket = 0; weights != NULL && bucket < CAKE__BUCKETS; bucket++) {
-            if (weights->of[bucket] == 0 || !cake__shard_state_owns(shard_state, db, bucket))
+        const bool are_light = is_small(shard_state, db);
+        for (unsigned bucket = 0; (are_light || weights != NULL) && bucket < CAKE__BUCKETS; bucket++) {
+            const uint32_t weight = are_light ? 1 : weights->of[bucket];
+            if (weight == 0 || !cake__shard_state_owns(shard_state, db, bucket))
                 continue;
             cake__put_varint(out, db * CAKE__BUCKETS + bucket);
-            cake__put_varint(out, weights->of[bucket]);
+            cake__put_varint(out, weight);
         }
     }
 }
