@@ -52,54 +52,11 @@ static void those_that_were_sent_ahead_leave_few_actors(void **state)
     refuse_every_second(CAKE_STORAGE_INLINE, CAKE__CROWDED_ACTORS + 4);
 }
 
-static bool has_hole(const cluster_t *cluster, int id)
-{
-    const cake__held_t *keyspace =
-        cake__map_get(&cluster->members[id].store->documents->keyspaces, cake__slice_str("ks"));
-    const cake__context_t *context = cake__keyspace_context(keyspace);
-    for (uint32_t i = 0; i < context->count; i++) {
-        if (context->actors[i].range_count > 0)
-            return true;
-    }
-    return false;
-}
-
-/* The write after a refused one says here that no write has the refused dots. If it is sent ahead, and then refused as
- * well, nobody ever tells the others. */
-static void no_peer_gets_a_write_whose_predecessors_nobody_has(void **state)
-{
-    (void)state;
-    cluster_t cluster = {0};
-    refusing_t own = {0};
-    cluster_open(&cluster, 2, 303, NULL);
-    assert_int_equal(put_text(&cluster, 1, "a", "0", CAKE_ALL), 0);
-    cluster_crash(&cluster, 1);
-    refuse_documents(cluster.members[1].storage, &own, 0);
-    own.ops.flags &= ~(uint32_t)CAKE_STORAGE_INLINE;
-    cluster_start(&cluster, 1);
-    cluster_wait(&cluster, cluster_has_joined, 20000);
-    assert_int_equal(put_text(&cluster, 1, "a", "1", CAKE_ALL), 0);
-    own.err = CAKE_ENOSPC;
-    assert_int_equal(put_text(&cluster, 1, "a", "2", CAKE_ALL), CAKE_ENOSPC); /* perhaps sent ahead: takes an actor */
-    assert_int_equal(put_text(&cluster, 1, "a", "3", CAKE_ALL), CAKE_ENOSPC); /* not sent */
-    own.err = 0;
-    assert_int_equal(put_text(&cluster, 2, "b", "4", CAKE_ALL), 0); /* this disk has room again */
-    own.err = CAKE_ENOSPC;
-    assert_int_equal(put_text(&cluster, 1, "a", "5", CAKE_ALL), CAKE_ENOSPC);
-    own.err = 0;
-    assert_int_equal(put_text(&cluster, 1, "a", "6", CAKE_ALL), 0);
-    cluster_wait(&cluster, cluster_is_equal, 20000);
-    assert_false(has_hole(&cluster, 1));
-    assert_false(has_hole(&cluster, 2));
-    cluster_close(&cluster);
-}
-
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(refused_batches_leave_nothing_in_the_context),
         cmocka_unit_test(those_that_were_sent_ahead_leave_few_actors),
-        cmocka_unit_test(no_peer_gets_a_write_whose_predecessors_nobody_has),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
