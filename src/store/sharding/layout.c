@@ -132,14 +132,20 @@ bool cake__layout_intersects(const cake__layout_t *layout, cake__members_t membe
 }
 
 /* A replica that stays has the writes that it has acknowledged, even if it cannot catch up. For example, a write is on
- * two of A, B and C, and therefore on B or C. If D replaces A and has caught up, two of B, C and D have the write. */
+ * two of A, B and C, and therefore on B or C. If D replaces A and has caught up, two of B, C and D have the write.
+ *
+ * A data center that gives up its last replica reads from a majority of all replicas afterward. No replica that stays
+ * has acknowledged the local_quorum writes of that data center, so only the replicas that have caught up count. */
 static bool has_next_majority(const cake__layout_t *layout, cake__members_t scope, cake__members_t members)
 {
     const cake__members_t next = cake__layout_with(layout, CAKE__MEMBER_NEXT) & scope;
     const cake__members_t current = cake__layout_with(layout, CAKE__MEMBER_CURRENT) & scope;
+    if (next == 0)
+        return (cake__layout_voters(layout) & ~cake__layout_with(layout, CAKE__MEMBER_OVERDUE) & scope) == 0 ||
+               missing_majority(cake__layout_with(layout, CAKE__MEMBER_NEXT), members) == 0;
     const cake__members_t lagging = next & cake__layout_voters(layout) & ~members;
     const unsigned lagging_holders = current == 0 ? 0 : missing_majority(current, ~lagging);
-    return next == 0 || missing_majority(next, members) <= lagging_holders;
+    return missing_majority(next, members) <= lagging_holders;
 }
 
 bool cake__layout_has_next_majority(const cake__layout_t *layout, cake__members_t members)

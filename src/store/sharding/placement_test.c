@@ -1,4 +1,4 @@
-/* Tests of the planner's decisions about bytes, on surveys that are made up. */
+/* Tests of the planner's decisions, on surveys that are made up. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -89,12 +89,42 @@ static void a_former_replica_that_stays_down_does_not_stop_the_balance(void **st
     assert_int_equal(count_moves(&scene), 2);
 }
 
+/* Node 3 replaces node 2, which is in the given zone. The other nodes are in zone 0. Returns the resulting phase. */
+static cake__move_phase_t advance_joint_move(uint32_t leaving_zone, bool has_stayer_caught_up)
+{
+    scene_t scene;
+    cake__copy_report_t stayer = {.has_copy = true, .epoch = 1, .is_caught_up = has_stayer_caught_up};
+    open_scene(&scene, 0, 1000 * MIB);
+    cake__layout_t *layout = &scene.plan.layouts[0];
+    layout->phase = CAKE__SHARD_JOINT;
+    layout->members[0].flags |= CAKE__MEMBER_NEXT;
+    layout->members[1].zone = scene.hosts[1].zone = leaving_zone;
+    layout->members[layout->count++] = (cake__shard_member_t){.disk = 1, .node_id = 3, .flags = CAKE__MEMBER_NEXT};
+    scene.copies[0].is_caught_up = true;
+    scene.reports[0].copies = &stayer;
+    scene.reports[0].copy_count = scene.reports[2].copy_count = 1;
+    scene.placement.is_paused = true;
+    (void)cake__place_shards(&scene.placement);
+    const cake__move_phase_t phase = layout->phase;
+    cake__store_plan_free(&scene.plan, &cake__libc_alloc);
+    return phase;
+}
+
+/* In a zone of its own, node 2 has acknowledged local_quorum writes that node 1 may lack. */
+static void a_data_center_keeps_its_last_replica_until_a_majority_has_its_writes(void **state)
+{
+    assert_int_equal(advance_joint_move(0, false), CAKE__SHARD_STABLE);
+    assert_int_equal(advance_joint_move(1, false), CAKE__SHARD_JOINT);
+    assert_int_equal(advance_joint_move(1, true), CAKE__SHARD_STABLE);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_new_node_gets_only_the_shards_that_fit),
         cmocka_unit_test(a_takeover_leaves_room_for_writes_and_a_drain_may_use_that_room),
         cmocka_unit_test(a_former_replica_that_stays_down_does_not_stop_the_balance),
+        cmocka_unit_test(a_data_center_keeps_its_last_replica_until_a_majority_has_its_writes),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);
