@@ -251,6 +251,8 @@ static void on_pulse_answered(cake_reply_t *reply, void *arg)
             peer->pulse_failures = err == 0 ? 0 : peer->pulse_failures + 1;
         if (err == CAKE_EUNAVAILABLE)
             peer->has_store = false;
+        else if (err != 0)
+            peer->pulses_again = true;
     }
     if (peer != NULL && err == 0 && cake__stamps_told(peer, asking->sent_ns, wall_ms, day_ms))
         cake__pulse_all(store);
@@ -281,8 +283,10 @@ void cake__pulse_peer(cake__peer_t *peer)
     if (peer->is_pulsing || !cake__peer_is_there(peer) || store->state != CAKE__STORE_RUNNING)
         return;
     asking_t *asking = make_asking(peer);
-    if (asking == NULL)
+    if (asking == NULL) {
+        peer->pulses_again = true;
         return;
+    }
     cake__buf_t out;
     cake__buf_init(&out, store->alloc);
     peer->pulse_serial++;
@@ -299,6 +303,7 @@ void cake__pulse_peer(cake__peer_t *peer)
         store->stats.pulse_bytes += body.len;
     } else {
         peer->failed_serial = peer->pulse_serial;
+        peer->pulses_again = true;
         cake__free(store->alloc, asking);
     }
     cake__buf_free(&out);
@@ -319,9 +324,13 @@ static bool is_clock_in_doubt(const cake__peer_t *peer)
     return cake__peer_clock_offset(peer, &offset_ms, &error_ms) && offset_ms < -max_drift_ms;
 }
 
+/* A pulse that has failed is repeated at the next tick, unless the peer has replied that it has no store. Such a peer
+ * sends a pulse itself when it opens one. After any other failure, two stores could each wait for the other. */
 static bool is_due(const cake__peer_t *peer, uint64_t now_ns)
 {
     uint64_t idle_ns = now_ns - peer->pulsed_ns;
+    if (peer->pulses_again)
+        return true;
     if (!peer->has_store && peer->pulse_failures > 0)
         return idle_ns >= ABSENT_PULSE_FACTOR * CAKE__PULSE_MS * CAKE_NS_PER_MS;
     bool is_quiet = peer->store->is_joined && peer->actor != 0 && peer->is_compared && !peer->has_mismatch &&

@@ -85,12 +85,63 @@ static void who_cannot_take_all_does_not_ask_all_the_time(void **state)
     }
 }
 
+/* Gossip uses datagrams, so the nodes meet although their first pulses fail in both directions. */
+static void stores_meet_soon_after_their_first_pulses_have_failed(void **state)
+{
+    (void)state;
+    cluster_t cluster;
+    cluster_make_new(&cluster, 2, 5);
+    cake__world_set_faults(cluster.world, &(cake__faults_t){.connect_refuse_rate = 1});
+    cluster_start(&cluster, 1);
+    cluster_start(&cluster, 2);
+    cake__world_run_for(cluster.world, SECOND_NS / 2);
+    for (uint16_t id = 1; id <= 2; id++) {
+        const cake__peer_t *peer = cake__peer_find(cluster.members[id].store, 3 - id);
+        assert_true(peer != NULL && peer->pulse_failures > 0 && !peer->has_store);
+    }
+    cake__world_set_faults(cluster.world, NULL);
+    cluster_wait(&cluster, cluster_takes_levels, 3000);
+    cluster_close(&cluster);
+}
+
+static void *only_free(void *inner, void *block, size_t size)
+{
+    const cake_alloc_t *alloc = inner;
+    return size == 0 ? alloc->resize(alloc->ctx, block, 0) : NULL;
+}
+
+static void stores_meet_although_they_had_no_memory_when_their_nodes_met(void **state)
+{
+    (void)state;
+    cluster_t cluster;
+    cake_alloc_t exhausted[3];
+    cluster_make_new(&cluster, 2, 6);
+    cake__world_cut_both(cluster.world, 1, 2, true);
+    for (int id = 1; id <= 2; id++) {
+        cluster_start(&cluster, id);
+        exhausted[id] = (cake_alloc_t){only_free, (void *)(uintptr_t)cluster.members[id].store->alloc};
+        cluster.members[id].store->alloc = &exhausted[id];
+    }
+    cake__world_heal(cluster.world);
+    cake__world_run_for(cluster.world, SECOND_NS);
+    for (uint16_t id = 1; id <= 2; id++) {
+        assert_non_null(cake__node_told(cluster.members[id].node, 3 - id));
+        assert_null(cake__peer_find(cluster.members[id].store, 3 - id));
+        cluster.members[id].store->alloc = exhausted[id].ctx;
+    }
+    cluster_wait(&cluster, cluster_has_joined, 3000);
+    cluster_wait(&cluster, cluster_takes_levels, 3000);
+    cluster_close(&cluster);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_keyspace_that_has_no_room_holds_up_no_other),
         cmocka_unit_test(a_keyspace_that_has_no_room_fails_no_other_write),
         cmocka_unit_test(who_cannot_take_all_does_not_ask_all_the_time),
+        cmocka_unit_test(stores_meet_soon_after_their_first_pulses_have_failed),
+        cmocka_unit_test(stores_meet_although_they_had_no_memory_when_their_nodes_met),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -313,9 +313,21 @@ static void excuse_standstill(cake_store_t *store)
     }
 }
 
+/* Membership reports a member only once, and there may have been no memory for its peer then. Two nodes that have both
+ * missed each other would otherwise never exchange a message. */
+static void learn_missed_members(cake_store_t *store)
+{
+    for (size_t i = 0; i < store->node->told_count; i++) {
+        const cake_member_t *member = &store->node->told[i].member;
+        if (!member->is_self && cake__member_is_live(member) && cake__peer_find(store, member->node_id) == NULL)
+            on_membership(store, CAKE_MEMBER_JOINED, member);
+    }
+}
+
 /* A replica that membership has not named until the join deadline, and that sends nothing, is taken for dead. */
 void cake__peers_give_up_unseen(cake_store_t *store)
 {
+    learn_missed_members(store);
     cake__settle_look(store, cake__wall_ms(store->env));
     excuse_standstill(store);
     cake__registry_drop_silent(store);
