@@ -63,6 +63,13 @@ static unsigned causes_near_node(const cake__needs_t *needs, const cake__trial_n
     return causes;
 }
 
+/* A drained node leaves the cluster before its operator stops the process. That alone excuses nothing, but the
+ * remaining replicas tolerate one failure less. */
+static bool has_retired(const cake__trial_node_t *node)
+{
+    return node->is_drained && !node->is_out_of_service && node->state == CAKE__IS_UP && node->store->is_retired;
+}
+
 static unsigned find_causes(const cake__needs_t *needs, unsigned wanted, unsigned tolerated)
 {
     const cake__trial_t *trial = needs->node->trial;
@@ -75,7 +82,7 @@ static unsigned find_causes(const cake__needs_t *needs, unsigned wanted, unsigne
         const unsigned causes = causes_near_node(needs, trial->nodes[i]) & wanted;
         decisive |= (needs->essential >> i & 1) != 0 ? causes : 0;
         of_replicas |= causes;
-        failed_replicas += causes != 0;
+        failed_replicas += causes != 0 || has_retired(trial->nodes[i]);
     }
     return (decisive & wanted) | (failed_replicas > tolerated ? of_replicas : 0);
 }
