@@ -11,7 +11,7 @@ struct cake__observed_group;
 
 typedef struct cake__needs {
     const cake__trial_node_t *node; /* The client has sent the request to this node. */
-    const cake__host_t *client;     /* The pointer is NULL if the client runs in the process of the node. */
+    const cake__host_t *client;     /* The pointer is NULL if the client runs in the node, which may call itself. */
     uint64_t sent_ns;
     uint64_t essential; /* The request needs each of these nodes, in addition to its own node. */
     uint64_t replicas;  /* The request needs all but `tolerated` of these nodes. */

@@ -74,8 +74,7 @@ static unsigned find_causes(const cake__needs_t *needs, unsigned wanted, unsigne
 {
     const cake__trial_t *trial = needs->node->trial;
     unsigned decisive = causes_on_node(needs, needs->node), of_replicas = 0, failed_replicas = 0;
-    if (needs->client != NULL)
-        decisive |= causes_on_link(needs, needs->client, needs->node->host);
+    decisive |= causes_on_link(needs, needs->client != NULL ? needs->client : needs->node->host, needs->node->host);
     for (uint32_t i = 0; i < trial->node_count; i++) {
         if (((needs->essential | needs->replicas) >> i & 1) == 0 || trial->nodes[i] == needs->node)
             continue;
@@ -127,10 +126,13 @@ bool cake__lacks_first_voters(const cake__trial_t *trial)
 }
 
 /* Empty nodes that miss a seed wait for an existing cluster before they create one. That wait can outlast the fault. */
-static bool is_before_first_voters(const cake__trial_t *trial, uint64_t sent_ns)
+static bool is_before_first_voters(const cake__needs_t *needs)
 {
+    const cake__trial_t *trial = needs->node->trial;
+    if (!needs->uses_registers && !cake__has_operator_workload(trial)) /* Other runs wait until the store has formed. */
+        return false;
     return cake__lacks_first_voters(trial) ||
-           (trial->registers != NULL && sent_ns < trial->registers->acceptors.formed_ns + cake__resumption_ns(trial));
+           needs->sent_ns < trial->registers->acceptors.formed_ns + cake__resumption_ns(trial);
 }
 
 /* A node that misses a group looks for it again after a pause, so it may find the rescued registers late. */
@@ -146,7 +148,7 @@ bool cake__excuse_unavailable(const cake__needs_t *needs)
     const cake__trial_t *trial = needs->node->trial;
     return waive_causes(needs, find_causes(needs, CAKE__BY_ANY_FAULT, needs->tolerated)) ||
            cake__waive(trial, "error-on-removed-node", needs->node->is_drained) ||
-           cake__waive(trial, "error-at-first-start", is_before_first_voters(trial, needs->sent_ns)) ||
+           cake__waive(trial, "error-at-first-start", is_before_first_voters(needs)) ||
            cake__waive(trial, "error-after-lost-registers",
                        needs->uses_registers && lacks_registers(trial, needs->sent_ns));
 }
