@@ -126,7 +126,7 @@ class Operator:
             self.run_with_safe_stop(machine, install)
             self.run(machine, wait)
             self.trust(machine)
-            if any(other.program != DATACAKE for other in self.machines):
+            if any(other.status()["node"]["version"] in ("0.3.0", "0.4.0") for other in self.machines):
                 refused(machine.run("config", "set", "replace-after", "400"), 5, "upgrade that node")
 
     def wait_for_old_safe_stop(self, machine: Machine) -> None:
