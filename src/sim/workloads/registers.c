@@ -337,13 +337,23 @@ void cake__registers_last_round(cake__trial_t *trial)
     }
 }
 
+static unsigned count_answers(const cake__history_t *history)
+{
+    unsigned count = 0;
+    for (unsigned i = 0; i < history->count; i++)
+        count += history->wishes[i].ended_ns != 0;
+    return count;
+}
+
 void cake__check_registers(cake__trial_t *trial)
 {
     const struct cake__trial_registers *all = trial->registers;
     for (size_t i = 0; i < all->count; i++) {
         const cake__history_t *history = all->histories[i];
-        if (cake__waive(trial, "unchecked-register-history", history->is_void))
+        if (history->is_void) {
+            (void)cake__waive(trial, "unchecked-register-history", count_answers(history) > history->checked_answers);
             continue;
+        }
         cake__check_history(history);
         for (const cake__wish_t *wish = history->wishes; wish < history->wishes + history->count; wish++) {
             const bool may_be_stale = wish->err == CAKE_EUNCERTAIN &&
@@ -357,13 +367,19 @@ void cake__check_registers(cake__trial_t *trial)
     }
 }
 
+/* Two sets of acceptors may have answered the calls of one history. The operator's second set is no such case, because
+ * it forms after the first set has lost its registers, and the histories have ended with that loss. */
 void cake__histories_end(cake__trial_t *trial)
 {
     const struct cake__trial_registers *all = trial->registers;
+    const bool may_be_split = all->acceptors.has_two_sets && !cake__has_operator_workload(trial);
     for (size_t i = 0; i < all->count; i++) {
-        if (!all->histories[i]->is_void && !all->acceptors.has_two_sets)
-            cake__check_history(all->histories[i]);
-        all->histories[i]->is_void = true;
+        cake__history_t *history = all->histories[i];
+        if (!history->is_void && !may_be_split) {
+            cake__check_history(history);
+            history->checked_answers = count_answers(history);
+        }
+        history->is_void = true;
     }
 }
 

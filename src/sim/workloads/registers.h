@@ -47,7 +47,8 @@ typedef struct cake__history {
     cake__trial_t *trial;
     uint32_t key;
     bool is_lock, has_touches;
-    bool is_void; /* a rescue may have taken changes back */
+    bool is_void;             /* a rescue may have taken changes back */
+    unsigned checked_answers; /* The checker had seen this many answered calls when the history became void. */
     cake__shown_t last;
     unsigned count;
     cake__wish_t wishes[CAKE__HISTORY_CALLS];
