@@ -9,7 +9,11 @@
  *      copy of node 2  0 2
  *
  * Every copy must be a prefix of one history. A lost change, or two successful changes of one revision, would fork that
- * history. A recovery or a restore may fork it, until a later change has reached all members. */
+ * history.
+ *
+ * A recovery may lose any change that was sent before the majority was lost, and a restore may lose the changes after
+ * its backup. Such a change is *losable*. The first later change decides which of the losable changes stay, and no
+ * member may fork the history from then on. A member that lags may still adopt a copy that ends with a lost change. */
 #include "sim/workloads/catastrophe.h"
 #include "sim/waivers.h"
 
@@ -55,12 +59,14 @@ typedef struct cake__trial_settings {
     server_t servers[CAKE__TRIAL_NODES_MAX];
     change_t *changes[CHANGES_MAX];
     uint32_t change_count;
-    uint32_t interval_ms;      /* This is the mean time between two changes. */
-    uint64_t old_nodes;        /* The first process of each of these nodes has a version without settings. */
-    copy_t history;            /* While the history may fork, this copy has only the changes that must survive. */
-    size_t acknowledged_len;   /* This prefix of the history ends with the last acknowledged change. */
-    bool may_fork;             /* A recovery or a restore has begun, and no later change has reached all members. */
-    uint64_t forks_end_ns;     /* That procedure ended at this time, which is CAKE_NEVER while it is running. */
+    uint32_t interval_ms; /* This is the mean time between two changes. */
+    uint64_t old_nodes;   /* The first process of each of these nodes has a version without settings. */
+    copy_t history;
+    size_t firm_len;           /* This prefix of the history must survive. The rest consists of losable changes. */
+    uint32_t losable_end;      /* The changes with lower numbers were sent before the latest loss. */
+    size_t kept_len;           /* That loss has kept this prefix of the history. */
+    bool is_restoring;         /* A backup has begun, and the cluster will be restored from it. */
+    size_t backup_len;         /* That backup has this prefix of the history. */
     bool are_operators_paused; /* The last change has no competitor. */
 } settings_t;
 
@@ -86,17 +92,31 @@ static unsigned last_number(const copy_t *copy)
 
 /* ---- Checking the copies ----------------------------------------------------------------------------------------- */
 
+static bool ends_before_loss(const settings_t *settings, const copy_t *copy)
+{
+    return copy->len > 0 && last_number(copy) < settings->losable_end;
+}
+
 static void check_history(const cake__trial_node_t *node, const copy_t *copy)
 {
     settings_t *settings = node->trial->settings;
-    for (size_t i = 0; i < copy->len && i < settings->history.len; i++) {
-        if (copy->numbers[i] != settings->history.numbers[i])
-            cake__violation(node->trial, "settings", "node %u has change %u, which has replaced change %u", node->id,
-                            copy->numbers[i], settings->history.numbers[i]);
+    const bool is_old = ends_before_loss(settings, copy);
+    const size_t shorter_len = cake__min_u64(copy->len, settings->history.len);
+    size_t common = 0;
+    while (common < shorter_len && copy->numbers[common] == settings->history.numbers[common])
+        common++;
+    const bool forks = common < shorter_len;
+    if (forks && common < (is_old ? settings->kept_len : settings->firm_len)) {
+        cake__violation(node->trial, "settings", "node %u has change %u, which has replaced change %u", node->id,
+                        copy->numbers[common], settings->history.numbers[common]);
+        return;
     }
-    if (!cake__waive(node->trial, "unchecked-settings-history", settings->may_fork) &&
-        copy->len > settings->history.len)
+    if (cake__waive(node->trial, "unchecked-settings-history", forks && is_old))
+        return;
+    if (common < copy->len)
         settings->history = *copy;
+    if (!is_old)
+        settings->firm_len = cake__max_u64(settings->firm_len, copy->len);
 }
 
 static int check_copy(cake__settings_copy_t copy, void *arg)
@@ -113,7 +133,8 @@ static int check_copy(cake__settings_copy_t copy, void *arg)
     if (change->state == CAKE__OP_REFUSED)
         cake__violation(node->trial, "settings", "node %u has change %u, which was refused with %s", node->id, number,
                         cake_err_name(change->err));
-    if (copy.revision <= server->newest.revision || (!settings->may_fork && change->proposal.len <= server->newest.len))
+    const bool may_shrink = ends_before_loss(settings, &server->newest) && change->proposal.len >= settings->kept_len;
+    if (copy.revision <= server->newest.revision || (!may_shrink && change->proposal.len <= server->newest.len))
         cake__violation(node->trial, "settings", "node %u has gone back from change %u to change %u", node->id,
                         last_number(&server->newest), number);
     change->has_appeared = true;
@@ -195,10 +216,22 @@ void cake__settings_gone(cake__trial_node_t *node)
     }
 }
 
+static void begin_loss(settings_t *settings, size_t kept_len)
+{
+    settings->losable_end = settings->change_count;
+    settings->firm_len = settings->kept_len = kept_len;
+    settings->is_restoring = false;
+}
+
+/* The cluster loses nothing between a backup and the moment when the restored node gets its empty disk. */
 void cake__settings_lose_copy(cake__trial_node_t *node)
 {
-    if (node->trial->settings != NULL)
-        *server_of(node) = (server_t){0};
+    settings_t *settings = node->trial->settings;
+    if (settings == NULL)
+        return;
+    *server_of(node) = (server_t){0};
+    if (settings->is_restoring)
+        begin_loss(settings, settings->backup_len);
 }
 
 /* ---- Checking the results ---------------------------------------------------------------------------------------- */
@@ -225,23 +258,10 @@ static void check_stored(const change_t *change, const cake__trial_node_t *node)
                         last_number(&change->proposal), node->id);
 }
 
-static bool has_ended_forks(const change_t *change)
-{
-    const cake__trial_t *trial = change->server->node->trial;
-    bool has_ended = change->sent_ns > trial->settings->forks_end_ns;
-    CAKE__MEMBERS_FOR_EACH(node, trial)
-    {
-        has_ended &= server_of(node)->stored.revision == change->write.config.revision &&
-                     server_of(node)->newest.revision == change->write.config.revision;
-    }
-    return has_ended;
-}
-
 static void check_acknowledged(const change_t *change)
 {
     const cake__trial_node_t *node = change->server->node;
     cake__trial_t *trial = node->trial;
-    settings_t *settings = trial->settings;
     if ((change->old_replicas & find_old_replicas(node)) != 0)
         cake__violation(trial, "settings", "change %u has succeeded, although an older node would ignore it",
                         last_number(&change->proposal));
@@ -250,11 +270,7 @@ static void check_acknowledged(const change_t *change)
         if (view.is_up && !trial->nodes[view.node_id - 1]->is_out_of_service)
             check_stored(change, trial->nodes[view.node_id - 1]);
     }
-    settings->may_fork &= !has_ended_forks(change);
-    if (settings->may_fork)
-        return;
     check_history(node, &change->proposal);
-    settings->acknowledged_len = cake__max_u64(settings->acknowledged_len, change->proposal.len);
 }
 
 static void on_result(cake__settings_write_t *write, int err)
@@ -343,15 +359,15 @@ void cake__settings_permit_loss(cake__trial_t *trial, bool keeps_acknowledged)
     settings_t *settings = trial->settings;
     if (settings == NULL)
         return;
-    settings->history.len = settings->acknowledged_len = keeps_acknowledged ? settings->acknowledged_len : 0;
-    settings->may_fork = true;
-    settings->forks_end_ns = CAKE_NEVER;
+    settings->is_restoring = keeps_acknowledged;
+    settings->backup_len = settings->firm_len;
+    if (!settings->is_restoring)
+        begin_loss(settings, 0);
 }
 
 void cake__settings_end_loss(cake__trial_t *trial)
 {
-    if (trial->settings != NULL && trial->settings->forks_end_ns == CAKE_NEVER)
-        trial->settings->forks_end_ns = cake__world_now_ns(trial->world);
+    CAKE_ASSERT(trial->settings == NULL || !trial->settings->is_restoring || cake__has_failed(trial));
 }
 
 bool cake__have_changes_ended(const cake__trial_t *trial)
@@ -373,7 +389,7 @@ static bool have_copies_converged(cake__trial_t *trial, char *why, size_t size)
     {
         const copy_t *stored = &server_of(node)->stored;
         snprintf(why, size, "node %u has not stored the newest settings", node->id);
-        if (stored->len < trial->settings->history.len)
+        if (stored->len < trial->settings->firm_len)
             return false;
         snprintf(why, size, "nodes %u and %u have different settings", first->id, node->id);
         if (stored->revision != server_of(first)->stored.revision)
