@@ -93,8 +93,6 @@ static uint32_t count_holders(const cake__trial_t *trial, const cake__op_t *op, 
         *of += i < replicas(trial) && !is_removed_at_end(node, cake__writer_of(op));
         count += cake__disk_has(node, op);
     }
-    if (trial->shards != NULL)
-        *of = trial->shards->spaces[op->keyspace].fewest_replicas;
     return count;
 }
 
@@ -111,8 +109,6 @@ static void check_each(cake__trial_t *trial, const cake__op_t *op)
 static uint32_t required(const cake__op_t *op, uint32_t of)
 {
     switch ((cake_consistency_t)op->level) {
-    case CAKE_NONE:
-        return 1;
     case CAKE_ONE:
     case CAKE_TWO:
     case CAKE_THREE:
@@ -124,13 +120,25 @@ static uint32_t required(const cake__op_t *op, uint32_t of)
     }
 }
 
-/* In scenes nodes move. The others hear of it one by one, and count in the data centres that they know. The
- * replicas that a shard has in a data center change, so cake__check_majorities counts them. */
+/* In scenes nodes move. The others hear of it one by one, and count in the data centres that they know. */
 static bool can_be_counted(const cake__trial_t *trial, const cake__op_t *op)
 {
     bool is_by_center = op->level == CAKE_LOCAL_QUORUM || op->level == CAKE_EACH_QUORUM;
-    return cake__do_levels_hold(trial) &&
-           (!is_by_center || (trial->shards == NULL && (trial->scenes == NULL || trial->is_last_round)));
+    return cake__do_levels_hold(trial) && (!is_by_center || trial->scenes == NULL || trial->is_last_round);
+}
+
+/* The level none requires only the writer's disk, which the caller has checked. */
+static void check_copies(cake__trial_t *trial, const cake__op_t *op)
+{
+    if (op->level == CAKE_NONE || cake__waive(trial, "unchecked-copies", !can_be_counted(trial, op)))
+        return;
+    uint32_t of, holders = count_holders(trial, op, op->level == CAKE_LOCAL_QUORUM ? op->center : EVERYWHERE, &of);
+    if (holders < required(op, of))
+        cake__violation(trial, "acknowledged",
+                        "operation %u at %s is on %u disks, but that consistency level requires %u", op->number,
+                        cake_consistency_name((cake_consistency_t)op->level), holders, required(op, of));
+    else if (op->level == CAKE_EACH_QUORUM)
+        check_each(trial, op);
 }
 
 /* A node can send a write to a duplicate before its membership watch has reported the new address. */
@@ -158,7 +166,6 @@ void cake__check_acked(cake__trial_t *trial, const cake__op_t *op)
                 op->number);
         return;
     }
-    uint32_t of, holders = count_holders(trial, op, op->level == CAKE_LOCAL_QUORUM ? op->center : EVERYWHERE, &of);
     if (op->is_of_refused && node == op->node)
         cake__violation(trial, "acknowledged",
                         "operation %u was acknowledged by node %u, which had been rejected as a duplicate", op->number,
@@ -166,12 +173,10 @@ void cake__check_acked(cake__trial_t *trial, const cake__op_t *op)
     else if (!is_on_writer)
         cake__violation(trial, "acknowledged", "operation %u is not on the disk of node %u, which acknowledged it",
                         op->number, node->id);
-    else if (!cake__waive(trial, "unchecked-copies", !can_be_counted(trial, op)) && holders < required(op, of))
-        cake__violation(trial, "acknowledged",
-                        "operation %u at %s is on %u disks, but that consistency level requires %u", op->number,
-                        cake_consistency_name((cake_consistency_t)op->level), holders, required(op, of));
-    else if (can_be_counted(trial, op) && op->level == CAKE_EACH_QUORUM)
-        check_each(trial, op);
+    else if (trial->shards != NULL)
+        cake__check_shard_copies(trial, op);
+    else
+        check_copies(trial, op);
     if (trial->scenes != NULL)
         cake__scenes_check_acked(trial, op);
     cake__raise_floors(trial, op);

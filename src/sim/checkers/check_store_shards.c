@@ -1,4 +1,4 @@
-/* check_store_shards.c adds three checkers for sharded keyspaces (store_shards.h).
+/* check_store_shards.c counts the copies of writes, and adds three checkers for sharded keyspaces (store_shards.h).
  *
  * "majorities": in every new layout, a majority of the current replicas has each write that a quorum has acknowledged.
  * The same holds within each data center. A read would show a missing write only after further faults.
@@ -7,9 +7,101 @@
 #include <inttypes.h>
 #include <stdio.h>
 
+#include "sim/waivers.h"
 #include "sim/workloads/store_shards.h"
 #include "store/documents/keyspace.h"
 #include "store/sharding/forward.h"
+
+/* ---- The copies of an acknowledged write ------------------------------------------------------------------------- */
+
+/* In all sets of nodes, bit i stands for the ID i. */
+static uint64_t nodes_in_center(const cake__trial_t *trial, uint32_t center)
+{
+    uint64_t nodes = 0;
+    for (uint32_t i = 0; i < trial->node_count; i++)
+        nodes |= (uint64_t)(trial->nodes[i]->center == center) << trial->nodes[i]->id;
+    return nodes;
+}
+
+static uint64_t find_holders(const cake__trial_t *trial, const cake__op_t *op)
+{
+    uint64_t holders = 0;
+    for (uint32_t i = 0; i < trial->node_count; i++)
+        holders |= (uint64_t)cake__disk_has(trial->nodes[i], op) << trial->nodes[i]->id;
+    return holders;
+}
+
+/* These nodes may have responded from a disk that the simulator no longer sees. */
+static uint64_t find_lost_disks(const cake__trial_t *trial, const cake__op_t *op)
+{
+    uint64_t lost = 0;
+    for (uint32_t i = 0; i < trial->node_count && !trial->is_last_round; i++) {
+        const cake__trial_node_t *node = trial->nodes[i];
+        const bool has_kept_running = node->state == CAKE__IS_UP && node->started_ns < op->issued_ns;
+        lost |= (uint64_t)(node->has_lost_disk && (!has_kept_running || node->had_duplicate)) << node->id;
+    }
+    return lost;
+}
+
+static bool is_majority(uint64_t holders, uint64_t replicas)
+{
+    return 2 * __builtin_popcountll(holders & replicas) > __builtin_popcountll(replicas);
+}
+
+/* This function repeats the table of the manual, so that it shares no mistake with the product's layout.c. */
+static bool is_level_reached(const cake__op_t *op, uint64_t holders, uint64_t replicas)
+{
+    const uint64_t local = replicas & nodes_in_center(op->trial, op->center);
+    switch ((cake_consistency_t)op->level) {
+    case CAKE_QUORUM:
+        return is_majority(holders, replicas);
+    case CAKE_LOCAL_QUORUM:
+        return is_majority(holders, local != 0 ? local : replicas);
+    case CAKE_EACH_QUORUM:
+        for (uint32_t center = 0; center < op->trial->plan.data_centers; center++) {
+            const uint64_t in_center = replicas & nodes_in_center(op->trial, center);
+            if (in_center != 0 && !is_majority(holders, in_center))
+                return false;
+        }
+        return replicas != 0;
+    case CAKE_ALL:
+        return replicas != 0 && (replicas & ~holders) == 0;
+    default:
+        return __builtin_popcountll(holders) > op->level;
+    }
+}
+
+/* The voter may have had an outdated plan, and may have learned other layouts while its reply was under way. */
+static bool has_enough_copies(const cake__op_t *op, const cake__observed_shard_t *shard, uint64_t holders)
+{
+    const uint16_t voter = cake__writer_of(op)->id;
+    const bool has_two_processes = op->trial->replaced != NULL && op->trial->replaced->id == voter;
+    for (size_t i = shard->view_count; i-- > 0;) {
+        const cake__shard_view_t *view = &shard->views[i];
+        if (view->node_id != voter)
+            continue;
+        if (is_level_reached(op, holders, view->replicas))
+            return true;
+        if (view->since_ns < op->issued_ns && !has_two_processes)
+            break;
+    }
+    return false;
+}
+
+void cake__check_shard_copies(cake__trial_t *trial, const cake__op_t *op)
+{
+    const cake__observed_shard_t *shard = cake__shard_of_key(trial, op->keyspace, op->keys[0]);
+    const uint64_t holders = find_holders(trial, op);
+    if (has_enough_copies(op, shard, holders))
+        return;
+    const bool may_be_on_duplicate = trial->was_taken_over && !cake__do_levels_hold(trial);
+    if (!cake__waive(trial, "unchecked-copies",
+                     may_be_on_duplicate || has_enough_copies(op, shard, holders | find_lost_disks(trial, op))))
+        cake__violation(trial, "acknowledged",
+                        "operation %u at %s from dc-%u is on %d disks, which do not reach that level in shard %u",
+                        op->number, cake_consistency_name((cake_consistency_t)op->level), op->center + 1u,
+                        __builtin_popcountll(holders), shard->index);
+}
 
 /* ---- Majorities -------------------------------------------------------------------------------------------------- */
 
@@ -21,16 +113,26 @@ static bool has_reached(const cake__trial_node_t *node, size_t place, cake_hlc_t
     return seen->hlc >= floor || (!is_live && node->trial->deleted[place] >= floor);
 }
 
-/* Majority 0 is that of all replicas, and majority 1 + d is that of data center d. A lost disk counts as a copy. */
+static unsigned count_in_center(const cake__trial_t *trial, const cake__observed_shard_t *shard, uint32_t center)
+{
+    unsigned count = 0;
+    for (unsigned i = 0; i < shard->layout.count; i++)
+        count += (shard->layout.members[i].flags & CAKE__MEMBER_CURRENT) != 0 &&
+                 trial->nodes[shard->layout.members[i].node_id - 1]->center == center;
+    return count;
+}
+
+/* Majority 0 is that of all replicas, and majority 1 + d is that of data center d. A data center without a replica uses
+ * the majority of all replicas. A lost disk counts as a copy. */
 static void check_majority(cake__trial_t *trial, const cake__observed_shard_t *shard, uint32_t key, uint32_t majority)
 {
     const size_t place = (size_t)shard->space->number * trial->plan.keys + key;
     const cake_hlc_t floor = *cake__floor_of(trial, majority, place);
+    const bool is_local = majority != 0 && count_in_center(trial, shard, majority - 1) > 0;
     unsigned replicas = 0, holders = 0;
     for (unsigned i = 0; i < shard->layout.count; i++) {
         const cake__trial_node_t *node = trial->nodes[shard->layout.members[i].node_id - 1];
-        if ((shard->layout.members[i].flags & CAKE__MEMBER_CURRENT) == 0 ||
-            (majority != 0 && node->center != majority - 1))
+        if ((shard->layout.members[i].flags & CAKE__MEMBER_CURRENT) == 0 || (is_local && node->center != majority - 1))
             continue;
         replicas++;
         holders += node->has_lost_disk || has_reached(node, place, floor);
@@ -40,7 +142,7 @@ static void check_majority(cake__trial_t *trial, const cake__observed_shard_t *s
                         "key %u of %s was acknowledged with timestamp %" PRIx64 ", but only %u of the %u replicas of "
                         "shard %u%s have that write in epoch %" PRIu64,
                         (unsigned)key, shard->space->name, floor, holders, replicas, shard->index,
-                        majority == 0 ? "" : " in one data center", shard->layout.epoch);
+                        is_local ? " in one data center" : "", shard->layout.epoch);
 }
 
 bool cake__do_local_quorums_hold(const cake__trial_t *trial, const cake__observed_shard_t *shard)
@@ -68,14 +170,6 @@ static bool is_member(const cake__observed_shard_t *shard, const cake__trial_nod
     return cake__layout_find(&shard->layout, node->id) != 0;
 }
 
-static unsigned count_in_center(const cake__trial_t *trial, const cake__observed_shard_t *shard, uint32_t center)
-{
-    unsigned count = 0;
-    for (unsigned i = 0; i < shard->layout.count; i++)
-        count += trial->nodes[shard->layout.members[i].node_id - 1]->center == center;
-    return count;
-}
-
 static unsigned count_shards(const cake__observed_space_t *space, const cake__trial_node_t *node)
 {
     unsigned count = 0;
@@ -85,12 +179,15 @@ static unsigned count_shards(const cake__observed_space_t *space, const cake__tr
 }
 
 /* All nodes have the same capacity. A replica should move to another node if the shard is then spread better over the
- * data centers, or is spread equally well while the loads are more even. */
+ * data centers, or is spread equally well while the loads are more even. With quotas, a replica stays in its data
+ * center. */
 static const char *find_imbalance(const cake__trial_t *trial, const cake__observed_shard_t *shard,
                                   const cake__trial_node_t *spare)
 {
     for (unsigned i = 0; i < shard->layout.count; i++) {
         const cake__trial_node_t *node = trial->nodes[shard->layout.members[i].node_id - 1];
+        if (cake__has_quotas(shard->space) && node->center != spare->center)
+            continue;
         const unsigned neighbors = count_in_center(trial, shard, node->center) - 1;
         const unsigned new_neighbors = count_in_center(trial, shard, spare->center) - (spare->center == node->center);
         if (new_neighbors < neighbors)
@@ -134,6 +231,14 @@ static bool is_placed(cake__trial_t *trial, const cake__observed_shard_t *shard,
         snprintf(why, size, "shard %u of %s is moving or lacks a replica", shard->index, shard->space->name);
         return false;
     }
+    for (uint32_t center = 0; cake__has_quotas(shard->space) && center < trial->plan.data_centers; center++) {
+        const unsigned count = count_in_center(trial, shard, center);
+        if (count == shard->space->quotas[center])
+            continue;
+        snprintf(why, size, "shard %u of %s has %u replicas in dc-%u instead of %u", shard->index, shard->space->name,
+                 count, (unsigned)center + 1, shard->space->quotas[center]);
+        return false;
+    }
     CAKE__MEMBERS_FOR_EACH(node, trial)
     {
         const char *defect = find_defect(shard, node, &first);
@@ -154,7 +259,7 @@ static bool have_changes_ended(cake__trial_t *trial, char *why, size_t size)
             for (uint32_t i = 0; i < trial->shards->space_count; i++) {
                 cake__observed_space_t *space = &trial->shards->spaces[i];
                 if (strcmp(space->shards[0].name, keyspace->shards[0].name) == 0)
-                    space->replicas = keyspace->definition.replicas;
+                    cake__expect_counts(trial, space, &keyspace->definition);
             }
             const bool can_resize = keyspace->definition.replicas <= cake__member_count(trial);
             if (!cake__sharded_is_deleted(keyspace) && !(keyspace->definition.is_resizing && can_resize))

@@ -1,4 +1,5 @@
 /* keyspace_changes.c changes the replica counts of the sharded keyspaces during the faults, and deletes a keyspace.
+ * If a run has several data centers, half of the creations and changes give each data center a count (a *quota*).
  *
  * The *scratch keyspace* is created before all others and has no clients. Its deletion renumbers the shards of the
  * clients while those shards move, so the usual checkers notice a message that reaches the wrong shard. */
@@ -11,10 +12,58 @@
 #define CHANGE_MS      3000u
 #define TIMEOUT_MS     2000u
 #define REPLICAS_MAX   5u
+#define QUOTA_MAX      3u
 
 static uint32_t below(cake__trial_t *trial, uint64_t bound)
 {
     return (uint32_t)cake__below(trial, CAKE__TRIAL_DRAW_SHARDS, bound);
+}
+
+static unsigned count_nodes(const cake__trial_t *trial, uint32_t center)
+{
+    unsigned count = 0;
+    CAKE__MEMBERS_FOR_EACH(node, trial)
+    {
+        count += node->center == center;
+    }
+    return count;
+}
+
+/* A quota of 0 omits its data center. The first nodes are in the data centers 0, 1 and 2. */
+void cake__draw_quotas(cake__trial_t *trial, unsigned least, cake_cluster_operation_t *operation,
+                       cake_data_center_replicas_t quotas[CAKE__SHARDED_CENTERS_MAX])
+{
+    size_t count = 0;
+    unsigned total = 0;
+    CAKE_ASSERT(trial->plan.data_centers <= CAKE__SHARDED_CENTERS_MAX);
+    if (trial->plan.data_centers == 1 || below(trial, 2) == 0)
+        return;
+    for (uint32_t center = 0; center < trial->plan.data_centers; center++) {
+        const unsigned most = (unsigned)cake__min_u64(count_nodes(trial, center), QUOTA_MAX);
+        if (most == 0 || below(trial, 5) == 0)
+            continue;
+        quotas[count] = (cake_data_center_replicas_t){trial->nodes[center]->data_center, 1 + below(trial, most)};
+        total += quotas[count++].replicas;
+    }
+    if (total < least)
+        return;
+    operation->count = 0;
+    operation->data_centers = quotas;
+    operation->data_center_count = count;
+}
+
+void cake__expect_counts(const cake__trial_t *trial, cake__observed_space_t *space,
+                         const cake__planned_keyspace_t *counts)
+{
+    space->replicas = counts->replicas;
+    memset(space->quotas, 0, sizeof space->quotas);
+    for (const cake__quota_t *quota = counts->quotas; quota < counts->quotas + counts->quota_count; quota++) {
+        CAKE__MEMBERS_FOR_EACH(node, trial)
+        {
+            if (strcmp(node->data_center, quota->data_center) == 0)
+                space->quotas[node->center] = quota->replicas;
+        }
+    }
 }
 
 void cake__keyspace_changes_prepare(cake__trial_t *trial)
@@ -48,13 +97,16 @@ static void start_change(void *arg)
     const bool deletes = below(trial, 3) == 0;
     if (!trial->is_chaotic || node->state != CAKE__IS_UP || (!deletes && space->replicas < 2))
         return;
-    const cake_cluster_operation_t operation = {.size = sizeof operation,
-                                                .action = deletes ? CAKE_CLUSTER_DELETE_KEYSPACE
-                                                                  : CAKE_CLUSTER_ALTER_KEYSPACE,
-                                                .keyspace = deletes ? SCRATCH_NAME : space->name,
-                                                .count = 2 + below(trial, REPLICAS_MAX - 1),
-                                                .confirm = true,
-                                                .timeout_ms = TIMEOUT_MS};
+    cake_data_center_replicas_t quotas[CAKE__SHARDED_CENTERS_MAX];
+    cake_cluster_operation_t operation = {.size = sizeof operation,
+                                          .action =
+                                              deletes ? CAKE_CLUSTER_DELETE_KEYSPACE : CAKE_CLUSTER_ALTER_KEYSPACE,
+                                          .keyspace = deletes ? SCRATCH_NAME : space->name,
+                                          .count = 2 + below(trial, REPLICAS_MAX - 1),
+                                          .confirm = true,
+                                          .timeout_ms = TIMEOUT_MS};
+    if (!deletes)
+        cake__draw_quotas(trial, 2, &operation, quotas);
     (void)cake_cluster_operate_async(node->node, &operation, on_outcome, node);
 }
 

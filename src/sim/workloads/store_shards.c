@@ -5,6 +5,7 @@
 #include <stdio.h>
 
 #include "base/slot.h"
+#include "cluster/operations/replica_counts.h"
 #include "sim/env/faults.h"
 #include "sim/workloads/groups.h"
 #include "sim/workloads/kinds.h"
@@ -130,7 +131,15 @@ void cake__store_shards_create(cake__trial_t *trial)
     if (all != NULL)
         cake__keyspace_changes_prepare(trial);
     for (uint32_t i = 0; all != NULL && i < all->space_count && !cake__has_failed(trial); i++) {
-        const cake_cluster_operation_t operation = cake__creation_of(&all->spaces[i]);
+        cake__observed_space_t *space = &all->spaces[i];
+        cake_cluster_operation_t operation = cake__creation_of(space);
+        cake_data_center_replicas_t quotas[CAKE__SHARDED_CENTERS_MAX];
+        cake__planned_keyspace_t counts;
+        if (!all->has_upgrade) /* Version 0.4.0 has no quotas. */
+            cake__draw_quotas(trial, 1, &operation, quotas);
+        cake__counts_read(&operation, &counts);
+        cake__expect_counts(trial, space, &counts);
+        space->fewest_replicas = space->replicas;
         cake_cluster_outcome_t outcome = CAKE_CLUSTER_OUTCOME_INIT;
         if (cake_cluster_operate(cake__draw_member(trial, CAKE__TRIAL_DRAW_SHARDS)->node, &operation, &outcome) != 0)
             cake__violation(trial, "placement", "keyspace %s was not created: %.200s", operation.keyspace,
@@ -141,6 +150,10 @@ void cake__store_shards_create(cake__trial_t *trial)
 
 void cake__store_shards_free(cake__trial_t *trial)
 {
+    CAKE__OBSERVED_SHARDS_FOR_EACH(shard, trial)
+    {
+        cake__free(&cake__libc_alloc, shard->views);
+    }
     if (trial->shards != NULL)
         cake__free(&cake__libc_alloc, trial->shards->copy.floors);
     cake__free(&cake__libc_alloc, trial->shards);
@@ -150,9 +163,14 @@ void cake__store_shards_report(cake__trial_t *trial)
 {
     const struct cake__trial_shards *all = trial->shards;
     char *text = trial->result->faults;
-    for (uint32_t i = 0; all != NULL && i < all->space_count; i++)
+    for (uint32_t i = 0; all != NULL && i < all->space_count; i++) {
+        const cake__observed_space_t *space = &all->spaces[i];
         snprintf(text + strlen(text), sizeof trial->result->faults - strlen(text), ", %u shards x %u replicas",
-                 all->spaces[i].shard_count, all->spaces[i].replicas);
+                 space->shard_count, space->replicas);
+        if (cake__has_quotas(space))
+            snprintf(text + strlen(text), sizeof trial->result->faults - strlen(text), " (%u+%u+%u)", space->quotas[0],
+                     space->quotas[1], space->quotas[2]);
+    }
     if (all != NULL)
         snprintf(text + strlen(text), sizeof trial->result->faults - strlen(text),
                  "%s%s%s; %u moves, %u of them during the faults, %u canceled",
@@ -357,6 +375,20 @@ static void take_layout(cake__trial_node_t *node, cake__observed_shard_t *shard,
     aim_fault(trial, layout);
 }
 
+static void note_view(const cake__trial_node_t *node, cake__observed_shard_t *shard, uint64_t replicas)
+{
+    size_t end = shard->view_count;
+    while (end > 0 && shard->views[end - 1].node_id != node->id)
+        end--;
+    if (end > 0 && shard->views[end - 1].replicas == replicas)
+        return;
+    shard->views =
+        cake__grow(&cake__libc_alloc, shard->views, shard->view_count, &shard->view_capacity, sizeof *shard->views);
+    CAKE_ASSERT(shard->views != NULL);
+    shard->views[shard->view_count++] =
+        (cake__shard_view_t){node->id, replicas, cake__world_now_ns(node->trial->world)};
+}
+
 static void observe(cake__trial_node_t *node, const cake__store_shard_t *local)
 {
     cake__observed_shard_t *shard = cake__observed_shard(node->trial, cake__slice_str(local->name));
@@ -368,6 +400,7 @@ static void observe(cake__trial_node_t *node, const cake__store_shard_t *local)
     if (cake__shard_is_local(local) && *until_ns != CAKE_NEVER)
         shard->voter_from_ns[node->id - 1] = now_ns;
     *until_ns = cake__shard_is_local(local) ? CAKE_NEVER : cake__min_u64(*until_ns, now_ns);
+    note_view(node, shard, current_nodes(&local->layout));
     take_layout(node, shard, &local->layout);
 }
 

@@ -1,7 +1,7 @@
 /* store_shards.h is the built-in workload that tests the sharded keyspaces of the store.
  *
  *   store_shards.c        draws and creates the keyspaces, follows their layouts, and causes moves
- *   keyspace_changes.c    changes replica counts, and deletes a keyspace
+ *   keyspace_changes.c    draws and changes replica counts, and deletes a keyspace
  *   keyspace_copy.c       copies a keyspace under writes, and checks the target
  *   store_upgrade.c       starts nodes as version 0.4.0, and upgrades them
  *   check_store_shards.c  checks the copies of acknowledged writes, and the placement after the faults
@@ -17,11 +17,19 @@
 #include "sim/needs.h"
 #include "store/sharding/shards.h"
 
-#define CAKE__SHARDED_SPACES_MAX 4u /* The clients of clients.c use at most this many keyspaces. */
-#define CAKE__SPACE_SHARDS_MAX   6u
-#define CAKE__SHARDED_NODES_MAX  12u
-#define CAKE__WITNESS_KEYSPACE   "witness" /* The clients of a catastrophe use this keyspace. */
-#define CAKE__COPY_KEYSPACE      "copy"    /* This keyspace is the target of keyspace_copy.c. */
+#define CAKE__SHARDED_SPACES_MAX  4u /* The clients of clients.c use at most this many keyspaces. */
+#define CAKE__SPACE_SHARDS_MAX    6u
+#define CAKE__SHARDED_NODES_MAX   12u
+#define CAKE__SHARDED_CENTERS_MAX 3u
+#define CAKE__WITNESS_KEYSPACE    "witness" /* The clients of a catastrophe use this keyspace. */
+#define CAKE__COPY_KEYSPACE       "copy"    /* This keyspace is the target of keyspace_copy.c. */
+
+/* A node has known these current replicas of a shard since this time. In the set, bit i stands for the ID i. */
+typedef struct cake__shard_view {
+    uint16_t node_id;
+    uint64_t replicas;
+    uint64_t since_ns;
+} cake__shard_view_t;
 
 typedef struct cake__observed_shard {
     struct cake__observed_space *space;
@@ -31,6 +39,8 @@ typedef struct cake__observed_shard {
     bool had_overdue_member; /* A move has ignored a replica in its data center, so local quorums may miss writes. */
     /* Each node has last been a voter in this period, according to its own plan. */
     uint64_t voter_from_ns[CAKE__TRIAL_NODES_MAX], voter_until_ns[CAKE__TRIAL_NODES_MAX];
+    cake__shard_view_t *views; /* The array has every view that any node has had, with the oldest first. */
+    size_t view_count, view_capacity;
 } cake__observed_shard_t;
 
 typedef struct cake__observed_space {
@@ -38,6 +48,7 @@ typedef struct cake__observed_space {
     uint32_t number; /* The keyspaces of clients.c come first, and those of kinds.h and redis.h follow. */
     unsigned shard_count, replicas;
     unsigned fewest_replicas; /* A drain with --confirm can leave fewer replicas than the keyspace asks for. */
+    unsigned quotas[CAKE__SHARDED_CENTERS_MAX]; /* These are the replicas per data center, unless all are 0. */
     cake__observed_shard_t shards[CAKE__SPACE_SHARDS_MAX];
 } cake__observed_space_t;
 
@@ -76,10 +87,21 @@ struct cake__trial_shards {
     for (cake__observed_shard_t *shard = cake__next_shard(trial, NULL); shard != NULL;                                 \
          shard = cake__next_shard(trial, shard))
 
+static inline bool cake__has_quotas(const cake__observed_space_t *space)
+{
+    return space->quotas[0] + space->quotas[1] + space->quotas[2] > 0;
+}
+
 /* ---- keyspace_changes.c ---- */
 
 void cake__keyspace_changes_prepare(cake__trial_t *trial); /* Time passes in this function. */
 void cake__keyspace_changes_start(cake__trial_t *trial);
+/* In some runs with several data centers, replaces the operation's count with at least `least` replicas in `quotas`. */
+void cake__draw_quotas(cake__trial_t *trial, unsigned least, cake_cluster_operation_t *operation,
+                       cake_data_center_replicas_t quotas[CAKE__SHARDED_CENTERS_MAX]);
+/* Makes the checker "placement" expect these counts. */
+void cake__expect_counts(const cake__trial_t *trial, cake__observed_space_t *space,
+                         const cake__planned_keyspace_t *counts);
 
 /* ---- keyspace_copy.c. Time passes in these functions, and they do nothing in other workloads. ---- */
 
@@ -131,6 +153,8 @@ bool cake__has_run_locally(const cake__op_t *op);
 /* ---- check_store_shards.c ---- */
 
 bool cake__do_local_quorums_hold(const cake__trial_t *trial, const cake__observed_shard_t *shard);
+/* Checks that an acknowledged write has reached its level in a layout that its voter has used. */
+void cake__check_shard_copies(cake__trial_t *trial, const cake__op_t *op);
 /* Checks that the majorities of the shard's newest layout have the writes that majorities have acknowledged. */
 void cake__check_majorities(cake__trial_t *trial, const cake__observed_shard_t *shard);
 bool cake__are_shards_placed(cake__trial_t *trial, char *why, size_t size);
