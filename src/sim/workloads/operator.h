@@ -100,9 +100,8 @@ void cake__operator_set_replicas(cake__operator_run_t *run, uint32_t count);
 /* operator_settings.c. Half of the runs without shards have settings. In other runs, these functions do nothing. */
 void cake__settings_begin(cake__operator_run_t *run);
 void cake__settings_lose_copy(cake__trial_node_t *node);
-/* Permits the loss of changes until cake__settings_end_loss. A restore keeps the changes that are acknowledged now. */
+/* A recovery may lose all earlier changes. A restore keeps the changes that are committed now. */
 void cake__settings_permit_loss(cake__trial_t *trial, bool keeps_acknowledged);
-void cake__settings_end_loss(cake__trial_t *trial);
 bool cake__have_changes_ended(const cake__trial_t *trial);
 /* Upgrades the old nodes, and requires that all copies converge and that a last change succeeds. Time passes. */
 void cake__check_settings(cake__operator_run_t *run);

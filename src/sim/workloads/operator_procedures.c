@@ -612,7 +612,6 @@ void cake__run_procedures(cake__operator_run_t *run)
         cake__storm_begin(run);
         while (!try_any_procedure(run))
             continue;
-        cake__settings_end_loss(run->trial);
         end_procedure(run->trial);
     }
 }

@@ -365,11 +365,6 @@ void cake__settings_permit_loss(cake__trial_t *trial, bool keeps_acknowledged)
         begin_loss(settings, 0);
 }
 
-void cake__settings_end_loss(cake__trial_t *trial)
-{
-    CAKE_ASSERT(trial->settings == NULL || !trial->settings->is_restoring || cake__has_failed(trial));
-}
-
 bool cake__have_changes_ended(const cake__trial_t *trial)
 {
     for (uint32_t i = 0; trial->settings != NULL && i < trial->settings->change_count; i++) {
