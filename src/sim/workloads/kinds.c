@@ -68,6 +68,8 @@ static bool is_expected(const cake__ask_t *ask, int err)
     case CAKE_ENOTFOUND:
     case CAKE_ECONFLICT:
         return true;
+    case CAKE_EUNAVAILABLE: /* A voter that is starting has not opened its data types yet. */
+        return ask->span.is_forwarded && cake__excuse_error(&needs, CAKE__BY_HOST | CAKE__BY_DUPLICATE);
     case CAKE_EVERSION:
         return cake__waive(ask->node->trial, "error-of-old-version", cake__may_miss_features(ask->node->trial));
     default:
