@@ -137,7 +137,7 @@ if [ ${#programs[@]} -gt 0 ]; then
     ninja -C "$build" -t commands >commands || exit 2
 fi
 [ -n "$tests_only$seeds_only" ] || echo "correct code: $("$build/bin/mutants-hunt" "$from" 20)"
-xargs -0 -n 6 -P "$jobs" bash -c 'hunt "$@"' hunt <todo
+xargs -0 -n 6 -P "$jobs" bash -c 'hunt "$@"' hunt <todo || refuse "a process was killed, so some mutants were not tested"
 
 echo
 if [ -n "$seeds_only" ]; then
