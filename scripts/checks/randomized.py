@@ -99,13 +99,13 @@ def section_fuzz() -> Iterator[Step]:
 
 def section_new_seeds() -> Iterator[Step]:
     seed = new_seed()
-    campaign = Inputs((f"{BIN}/datacake", "build/asan/bin/datacake"), ("scripts/campaign",), text=str(seed))
+    campaign = Inputs((f"{BIN}/datacake", "build/asan/bin/datacake"), ("scripts/campaign",))
     for name, row in SEEDS.items():
         if row.new:
             yield simulate(f"new-seeds/{name}", "gcc", row, seed, row.new)
         else:
             yield Step(f"new-seeds/{name}", ["scripts/campaign", row.workload, "--cpu-seconds", CAMPAIGN_CPU_SECONDS,
-                                             "--no-build"], Kind.PARALLEL, GCC + ASAN, inputs=campaign)
+                                             "--from", seed, "--no-build"], Kind.PARALLEL, GCC + ASAN, inputs=campaign)
     yield Step("new-seeds/counters", [f"{BIN}/test-counters"], Kind.COMPUTING, GCC, cost=50,
                environment={"CAKE_SIM_FROM": str(seed), "CAKE_SIM_SEEDS": str(NEW_COUNTER_SEEDS)},
                inputs=only(f"{BIN}/test-counters"))
