@@ -156,5 +156,18 @@ class Resumption(unittest.TestCase):
         run.record(self.step, Result(self.step.name, "ok"))
         self.assertFalse(self.is_reused())
 
+    def test_a_pass_is_dropped_if_the_program_is_rebuilt_during_the_step(self):
+        self.new_run().record(self.step, Result(self.step.name, "ok", elapsed_s=3600))
+        self.assertFalse(self.is_reused())
+
+    def test_a_pass_belongs_to_the_latest_build_of_the_run(self):
+        run = self.new_run()
+        run.key(self.step)
+        built_ns = os.stat("build/program").st_ctime_ns
+        while os.stat("build/program").st_ctime_ns == built_ns:  # The clock of the file system has coarse ticks.
+            self.write("build/program", "second")
+        run.record(self.step, Result(self.step.name, "ok"))
+        self.assertTrue(self.is_reused())
+
 
 unittest.main(argv=sys.argv[:1])

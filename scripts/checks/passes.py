@@ -16,6 +16,7 @@ from .graph import Result, Step
 # Tests read these variables. DATACAKE_CHECK_ALSO and DATACAKE_CHECK_BEGAN concern only scripts/check.
 SETTINGS = re.compile(r"(?!DATACAKE_CHECK_(ALSO|BEGAN))"
                       r"(PATH|CC|CFLAGS|\w+SAN_OPTIONS|(CAKE|DATACAKE|CRDT|DISK_SPACE)_\w+)")
+ELAPSED_PRECISION_S = 0.01  # CTest rounds the duration of a step.
 
 
 @functools.cache
@@ -39,16 +40,17 @@ class Passes:
 
     def __init__(self) -> None:
         self.began_ns = time.time_ns()
-        self.digests: dict[str, str] = {}
+        self.digests: dict[tuple[str, int], str] = {}
 
     def digest(self, path: str) -> str:
-        if path not in self.digests:
-            try:
+        try:
+            version = path, os.stat(path).st_ctime_ns  # A build can replace a program that already has a digest.
+            if version not in self.digests:
                 with open(path, "rb") as file:
-                    self.digests[path] = hashlib.sha256(file.read()).hexdigest() + str(os.access(path, os.X_OK))
-            except FileNotFoundError:
-                return "missing"
-        return self.digests[path]
+                    self.digests[version] = hashlib.sha256(file.read()).hexdigest() + str(os.access(path, os.X_OK))
+        except FileNotFoundError:
+            return "missing"
+        return self.digests[version]
 
     def key(self, step: Step) -> str:
         environment = {name: value for name, value in os.environ.items() if SETTINGS.fullmatch(name)} | step.environment
@@ -61,8 +63,12 @@ class Passes:
         return not os.path.exists(path) or os.stat(path).st_ctime_ns >= self.began_ns
 
     def record(self, step: Step, result: Result) -> None:
-        """If a source was edited during the run, the step may have tested either version, so its pass is not kept."""
-        if result.status == "ok" and step.is_reusable and not any(map(self.is_edited_during_run, sources_of(step))):
+        """If a source was edited during the run, or a program was rebuilt during the step, the step may have tested
+        either version, so its pass is not kept."""
+        if result.status != "ok" or not step.is_reusable or any(map(self.is_edited_during_run, sources_of(step))):
+            return
+        began_s = time.time() - result.elapsed_s + ELAPSED_PRECISION_S
+        if not any(os.path.exists(path) and os.stat(path).st_ctime > began_s for path in step.inputs.programs):
             partial = step.pass_file.with_suffix(".partial")
             partial.write_text(json.dumps({"key": self.key(step), "cpu_s": result.cpu_s}))
             partial.replace(step.pass_file)
