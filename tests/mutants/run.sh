@@ -4,7 +4,7 @@
 # compiled. Counts how many seeds the simulator needs to find the bug. If 150 do not, this tries the test that `list` names,
 # or else that of the file (NAME_test.c), and for the set the explorer. If they do not either, it goes on with seeds.
 # The name and the file of a bug select the workload and the options of its seeds: see `aims` in hunt.c.
-#   -t   only the tests that `list` names, as CI does. Of the other bugs it checks that they can still be put in.
+#   -t   only the tests that `list` names. Of the other bugs it checks that they can still be put in.
 #        If DATACAKE_MUTANTS is a list of names, only the tests of those mutants run.
 #   -s   only the bugs that name no test, and only with the simulator, for at most CPU_SECONDS each (60 by default).
 #        Prints the CPU time until a seed finds each bug, without compiling and linking, and the median.

@@ -1,5 +1,5 @@
 image:
-  # Required. The repository to which you have pushed the image of `make release`.
+  # Required. The repository to which you have pushed the image of `make artifacts`.
   repository: ""
   # Default: the version of the chart.
   tag: ""
