@@ -553,7 +553,10 @@ static void dial(void *arg)
     cake__pipeline_t *pipeline = arg;
     cake_addr_t addr;
     cake__host_addr(pipeline->node->host, CAKE__REDIS_PORT, &addr);
-    if (env_of(pipeline)->ops->connect(env_of(pipeline), &addr, &handlers, pipeline, &pipeline->stream) != 0)
+    int err = CAKE_ENOMEM;
+    while (err == CAKE_ENOMEM) /* Allocations also fail on the client's host, which says nothing about the cluster. */
+        err = env_of(pipeline)->ops->connect(env_of(pipeline), &addr, &handlers, pipeline, &pipeline->stream);
+    if (err != 0)
         on_closed(pipeline);
 }
 
