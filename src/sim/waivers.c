@@ -63,8 +63,8 @@ static unsigned causes_near_node(const cake__needs_t *needs, const cake__trial_n
     return causes;
 }
 
-/* A drained node leaves the cluster before its operator stops the process. That alone excuses nothing, but the
- * remaining replicas tolerate one failure less. */
+/* A drained node leaves the cluster before the other nodes remove it, and before its operator stops the process. Like
+ * a node that is down, it uses up one of the failures that a quorum tolerates. */
 static bool has_retired(const cake__trial_node_t *node)
 {
     return node->is_drained && !node->is_out_of_service && node->state == CAKE__IS_UP && node->store->is_retired;
@@ -80,8 +80,9 @@ static unsigned find_causes(const cake__needs_t *needs, unsigned wanted, unsigne
             continue;
         const unsigned causes = causes_near_node(needs, trial->nodes[i]) & wanted;
         decisive |= (needs->essential >> i & 1) != 0 ? causes : 0;
-        of_replicas |= causes;
-        failed_replicas += causes != 0 || has_retired(trial->nodes[i]);
+        const unsigned of_replica = causes | (has_retired(trial->nodes[i]) ? wanted & CAKE__BY_HOST : 0);
+        of_replicas |= of_replica;
+        failed_replicas += of_replica != 0;
     }
     return (decisive & wanted) | (failed_replicas > tolerated ? of_replicas : 0);
 }
