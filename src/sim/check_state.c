@@ -100,7 +100,7 @@ static const cake__op_t *find_lacking(const cake__trial_node_t *node, const cake
 {
     const cake__trial_t *trial = node->trial;
     const cake__op_t *oldest = NULL;
-    for (uint32_t i = 0; i < trial->op_count; i++) {
+    for (uint32_t i = trial->ops_before_first_nodes; i < trial->op_count; i++) {
         const cake__op_t *op = trial->ops[i];
         bool was_written = op->node_id == node->id && op->starts == node->starts && op->kind <= CAKE__OP_DEL &&
                            op->timestamp != 0 && (oldest == NULL || op->done_ns < oldest->done_ns);

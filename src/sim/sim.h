@@ -609,6 +609,7 @@ struct cake_sim {
     char impostor_address[CAKE_ADDR_TEXT_MAX]; /* of the last one */
     bool was_taken_over; /* it was taken for the first while that was out of sight: counts as a lost disk */
     uint32_t node_count, first_count; /* all nodes; those at the beginning */
+    uint32_t ops_before_first_nodes;  /* This many operations had begun before all first nodes were replicas. */
     uint32_t blocking;                /* calls of ours that wait at a gate now */
     bool is_chaotic, is_over;
     bool is_last_round;          /* all replicas are equal and count: nothing is excused */

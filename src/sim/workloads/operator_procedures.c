@@ -131,6 +131,7 @@ static void start_cluster(cake__operator_run_t *run)
     if (!cake__await_signal_of_all(run, CAKE_SIGNAL_READY))
         return;
     trial->first_count = trial->node_count;
+    trial->ops_before_first_nodes = trial->op_count;
     for (uint32_t i = 0; trial->shards != NULL && i < trial->shards->space_count; i++)
         trial->shards->is_created =
             cake__operate(run, (cake__instruction_t){.operation = cake__creation_of(&trial->shards->spaces[i])});
