@@ -425,7 +425,8 @@ static int take_warning(const char *const *columns, void *arg)
     const size_t len = strlen(info->warnings);
     if (columns[0] != NULL)
         snprintf(info->warnings + len, sizeof info->warnings - len, "%s\n", columns[0]);
-    info->warnings[sizeof info->warnings - 2] = '\n'; /* A truncated line without its end would never be shown. */
+    if (strlen(info->warnings) == sizeof info->warnings - 1) /* A line without its end would never be shown. */
+        info->warnings[sizeof info->warnings - 2] = '\n';
     return 0;
 }
 

@@ -129,7 +129,7 @@ static bool is_explained(const cake__act_t *act, const cake__answer_t *error)
     const bool has_jumped = trial->result->jumps > 0 || (trial->calm_since_ns != 0 && plan->clock_offset_ms > 1000);
     if (ends_with(error->text, cake_strerror(CAKE_ENOTFOUND)) || ends_with(error->text, cake_strerror(CAKE_ECONFLICT)))
         /* After a clock was set back, a node can show an expired key, whose TTL it cannot extend. */
-        return cake__waive(trial, "error-after-clock", has_jumped);
+        return cake__waive(trial, "error-on-expired-key", has_jumped);
     if (is_error(error, "ERR"))
         return cake__waive(trial, "error-of-old-version",
                            cake__may_miss_features(trial) && is_about_version(error->text));
