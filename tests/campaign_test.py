@@ -4,6 +4,7 @@ import os
 import pathlib
 import re
 import shutil
+import signal
 import subprocess
 import sys
 import tempfile
@@ -41,6 +42,11 @@ for seed in range(first, first + count):
         sys.exit(5)
     if fate == "crash" or (fate == "flaky" and count > 1):
         die("")
+    if fate == "rebuilt":
+        os.utime(sys.argv[0], (0, 0))
+    if fate == "hangup":  # A terminal sends the signal to both processes.
+        os.kill(os.getppid(), signal.SIGHUP)
+        os.kill(os.getpid(), signal.SIGHUP)
     if fate in ("SIGINT", "SIGTERM"):
         os.kill(os.getppid(), getattr(signal, fate))
         signal.pause()
@@ -162,6 +168,22 @@ class CampaignTest(unittest.TestCase):
         done = self.campaign("11=checker 12=SIGINT")
         self.assertEqual(done.returncode, 1)
         self.assertIn("seed 11 failed: history", done.stdout)
+
+    def test_a_hangup_interrupts_the_campaign_except_under_nohup(self):
+        self.addCleanup(signal.signal, signal.SIGHUP, signal.getsignal(signal.SIGHUP))
+        for inherited, text in (signal.SIG_DFL, "interrupted"), (signal.SIG_IGN, "total: 50 seeds"):
+            signal.signal(signal.SIGHUP, inherited)
+            done = self.campaign("11=checker 12=hangup")
+            self.assertEqual(done.returncode, 1)
+            for expected in text, "seed 11 failed: history", "failed seeds: 1":
+                self.assertIn(expected, done.stdout)
+
+    def test_a_campaign_does_not_mix_two_builds(self):
+        done = self.campaign("6=checker 7=rebuilt")
+        self.assertEqual(done.returncode, 2)
+        self.assertIn("build/gcc/bin/datacake was rebuilt", done.stderr)
+        self.assertIn("gcc: 2 seeds (6 to 7)", done.stdout)
+        self.assertIn("seed 6 failed: history", done.stdout)
 
     def test_both_servers_are_built_first(self):
         self.install("tools/cmake", '#!/bin/sh\necho "$*" >>built\n')
