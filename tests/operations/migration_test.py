@@ -583,6 +583,21 @@ def test_a_shutdown_does_not_wait_for_the_migration(cluster: Cluster) -> None:
         assert client("GET", "last") == b"x"
 
 
+def test_a_failing_snapshot_is_requested_less_and_less_often(cluster: Cluster) -> None:
+    _, client, target = start(cluster, "consistent")
+    removed = cluster.dir / "removed"
+    removed.mkdir()
+    with Redis(cluster, "source", "--repl-diskless-sync", "no", "--dir", str(removed)) as source:
+        write(source, "SET key x")
+        removed.rmdir()
+        with migrating(cluster, source.url, target) as migration:
+            for text in "the source's log has the cause", "next snapshot in 1 s", "next snapshot in 2 s":
+                migration.expect(text)
+            write(source, "CONFIG SET repl-diskless-sync yes")
+            migration.expect("ready to switch")
+        assert client("GET", "key") == b"x"
+
+
 def start_redis_cluster(cluster: Cluster, stack: contextlib.ExitStack) -> list[Redis]:
     """Starts two primaries, and a replica of the first. The tags {b} and {a} belong to the first and the second."""
     buses = [free_port() for _ in range(3)]
@@ -666,6 +681,26 @@ def test_resharding_does_not_wait_for_the_migration(cluster: Cluster) -> None:
             with migration.paused():
                 write(first, "CLUSTER SETSLOT 0 STABLE", "CLIENT KILL TYPE replica")
             migration.expect("resumed the replication stream")
+
+
+def test_a_cluster_may_close_idle_connections_during_its_snapshots(cluster: Cluster) -> None:
+    """The setting `timeout` closes the connections that CLIENT KILL closes here."""
+    _, _, target = start(cluster, "consistent")
+    with contextlib.ExitStack() as stack:
+        *primaries, replica = start_redis_cluster(cluster, stack)
+        replica.kill()
+        wait_for("no replica", lambda: b"connected_slaves:0" in primaries[0]("INFO", "replication"))
+        for primary in primaries:
+            write(primary, "CONFIG SET repl-diskless-sync yes repl-diskless-sync-delay 100000", "CONFIG RESETSTAT")
+        migration = stack.enter_context(migrating(cluster, primaries[0].url, target))
+        for _ in primaries:
+            waiting = wait_for("a request", lambda: [p for p in primaries if b"wait_bgsave" in p("INFO", "replication")
+                                                     and p("CONFIG", "GET", "repl-diskless-sync-delay")[1] != b"0"])
+            for primary in primaries:
+                write(primary, "CLIENT KILL TYPE normal")
+            write(waiting[0], "CONFIG SET repl-diskless-sync-delay 0")
+        migration.expect("ready to switch")
+        assert all(b"sync_full:1\r" in primary("INFO", "stats") for primary in primaries)
 
 
 def test_a_sharded_database_is_migrated_exported_and_imported(cluster: Cluster) -> None:

@@ -25,6 +25,7 @@
 
 #define IDLE_POLL_MS    50
 #define RETRY_MS        300
+#define PAUSE_MAX_S     32u   /* This is the longest pause between two requests for a snapshot. */
 #define CAUGHT_UP_MS    1000u /* With less lag than this, the target has caught up. */
 #define QUIET_MS        1000u /* A finish requires that the source has had no writes for this long. */
 #define CLOCK_SKEW_MS   1000u /* A larger offset between the clocks of the servers causes a warning. */
@@ -58,6 +59,7 @@ typedef struct migration {
     uint64_t finishing_ms;  /* The user has asked to finish at this monotonic time, or the value is 0. */
     unsigned failed_passes; /* This many passes in a row have found differences. */
     uint64_t down_since_ms; /* A server has been down since this monotonic time, or the value is 0. */
+    unsigned pause_s;       /* The pause after the last lost snapshot had this length, or the value is 0. */
     char histories[PRIMARIES_MAX][REPLICATION_ID_BYTES + 1]; /* The data in the target has these replication IDs. */
 
     events_setting_t events;
@@ -312,6 +314,8 @@ static void check_min_replicas(migration_t *migration, const source_t *source)
 /* The source's time is read first, so the import clock is not later than the snapshot. */
 static bool download_from(migration_t *migration, source_t *source)
 {
+    if (!sources_connect(&migration->sources, source))
+        return false;
     check_min_replicas(migration, source);
     source->synced_ms = migration->follower.last_write_ms = monotonic_ms();
     if (!link_call(&source->link, WORDS(WORD("TIME"))))
@@ -324,6 +328,7 @@ static bool download_from(migration_t *migration, source_t *source)
     return replica_open(&source->address, on_download, migration, &migration->problem, &source->replica);
 }
 
+/* A server with the setting `timeout` closes a link that is idle during a snapshot, so the links are opened again. */
 static bool download(migration_t *migration)
 {
     follower_reset(&migration->follower);
@@ -333,8 +338,10 @@ static bool download(migration_t *migration)
     for (size_t i = 0; i < migration->sources.count; i++)
         if (!download_from(migration, &migration->sources.all[i]))
             return false;
-    if (!sources_check_layout(&migration->sources))
+    if (migration->sources.layout != NULL &&
+        !(sources_reconnect(&migration->sources) && sources_check_layout(&migration->sources)))
         return false;
+    migration->pause_s = 0;
     migration->phase = LOADING;
     return true;
 }
@@ -592,6 +599,24 @@ static bool recover_source(migration_t *migration)
     return sources_reconnect(&migration->sources);
 }
 
+/* Each snapshot makes the source fork, which stalls its clients. The pause therefore doubles with each failure. */
+static bool pause_before_retry(migration_t *migration)
+{
+    uint64_t end_ms = 0;
+    if (migration->phase == DOWNLOADING && sources_have_begun(&migration->sources)) {
+        unsigned *seconds = &migration->pause_s;
+        *seconds = *seconds == 0 ? 1 : *seconds < PAUSE_MAX_S ? *seconds * 2 : *seconds;
+        announce(migration, "requesting the next snapshot in %u s", *seconds);
+        end_ms = monotonic_ms() + *seconds * UINT64_C(1000);
+    }
+    do {
+        poll(NULL, 0, RETRY_MS);
+        if (!migration_poll(migration))
+            return false;
+    } while (monotonic_ms() < end_ms && monotonic_ms() - migration->down_since_ms < migration->timeout_ms);
+    return true;
+}
+
 /* Returns true when the current phase can be tried again. */
 static bool recover(migration_t *migration)
 {
@@ -623,10 +648,7 @@ static bool recover(migration_t *migration)
         }
         if (migration->down_since_ms == 0)
             migration->down_since_ms = monotonic_ms();
-        if (monotonic_ms() - migration->down_since_ms >= migration->timeout_ms)
-            return false;
-        poll(NULL, 0, RETRY_MS);
-        if (!migration_poll(migration))
+        if (monotonic_ms() - migration->down_since_ms >= migration->timeout_ms || !pause_before_retry(migration))
             return false;
         if (kind == PROBLEM_NODE_DOWN ? recover_node(migration) : recover_source(migration))
             return true;

@@ -319,13 +319,13 @@ static bool replica_create(const redis_address_t *address, problem_t *problem, r
 
 static bool replica_start(replica_t *replica, bool is_connected, problem_t *problem)
 {
+    replica->published = replica->own;
     if (!is_connected) {
         if (replica->own.problem.kind != PROBLEM_NONE)
             *problem = replica->own.problem;
         return false;
     }
     replica->on_progress = NULL;
-    replica->published = replica->own;
     replica->has_thread = pthread_create(&replica->thread, NULL, replica_run, replica) == 0;
     return replica->has_thread || problem_set(problem, PROBLEM_FATAL, "cannot start a thread");
 }
@@ -337,7 +337,15 @@ bool replica_open(const redis_address_t *address, replica_progress_fn on_progres
         return false;
     (*out)->on_progress = on_progress;
     (*out)->progress_arg = arg;
-    return replica_start(*out, replica_download(*out), problem);
+    if (replica_start(*out, replica_download(*out), problem))
+        return true;
+    const problem_t *cause = &(*out)->own.problem;
+    if (cause->kind == PROBLEM_SOURCE_DOWN && *(*out)->own.id != 0)
+        problem_set(problem, cause->kind,
+                    "the snapshot is incomplete (%s); the source's log has the cause, such as a full disk or a "
+                    "client-output-buffer-limit that is too low for replicas",
+                    cause->message);
+    return false;
 }
 
 /* Only the first line of the confirmation is read here, because a decoder could consume the first events too. */

@@ -37,10 +37,15 @@ static bool server_connect(sources_t *sources, redis_link_t *link, const redis_a
                        "the source %s is not Redis 5 or later; upgrade it, or use \"datacake import\"", address->name);
 }
 
+bool sources_connect(sources_t *sources, source_t *source)
+{
+    return server_connect(sources, &source->link, &source->address);
+}
+
 static bool connect_all(sources_t *sources)
 {
     for (size_t i = 0; i < sources->count; i++)
-        if (!server_connect(sources, &sources->all[i].link, &sources->all[i].address))
+        if (!sources_connect(sources, &sources->all[i]))
             return false;
     return true;
 }
@@ -215,6 +220,14 @@ bool sources_reconnect(sources_t *sources)
     bool is_cluster = false;
     return (sources->layout == NULL || (view_find(sources, &is_cluster) && view_check(sources))) &&
            connect_all(sources);
+}
+
+bool sources_have_begun(const sources_t *sources)
+{
+    replica_status_t status = {0};
+    if (sources->count > 0 && sources->all[0].replica != NULL)
+        replica_wait(sources->all[0].replica, 0, &status);
+    return *status.id != 0;
 }
 
 source_t *sources_owner(const sources_t *sources, cake_slice_t key)

@@ -43,6 +43,12 @@ void sources_free(sources_t *sources);
 /* Connects to the same servers again, and keeps their streams. */
 bool sources_reconnect(sources_t *sources);
 
+/* Connects to one server again. Its link then holds the server's reply to INFO. */
+bool sources_connect(sources_t *sources, source_t *source);
+
+/* Returns true if a server has begun a snapshot or a scan since sources_open. */
+bool sources_have_begun(const sources_t *sources);
+
 /* Closes the stream of a server that is shutting down, which would otherwise block its writes and wait for the
  * migration. Call this function often; it asks the servers twice a second. */
 bool sources_check_shutdown(sources_t *sources);
