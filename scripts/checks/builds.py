@@ -30,6 +30,7 @@ def prepare_environment() -> None:
     prepend("UBSAN_OPTIONS", "print_stacktrace=1:halt_on_error=1", ":")
     prepend("TSAN_OPTIONS", "halt_on_error=1:second_deadlock_stack=1", ":")
     prepend("TSAN_OPTIONS", f"suppressions={ROOT}/tests/tsan-suppressions", ":")
+    os.environ.pop("PYTHONOPTIMIZE", None)  # That variable would turn off the assertions of the tests.
     os.environ["PYTHONHASHSEED"] = "0"  # Otherwise, Python would order its sets differently in each run.
     if shutil.which("mold"):  # There are hundreds of programs to link, and other jobs keep the other cores busy.
         prepend("LDFLAGS", "-fuse-ld=mold -Wl,--no-threads", " ")

@@ -15,7 +15,7 @@ from .graph import Result, Step
 
 # Tests read these variables. DATACAKE_CHECK_ALSO and DATACAKE_CHECK_BEGAN concern only scripts/check.
 SETTINGS = re.compile(r"(?!DATACAKE_CHECK_(ALSO|BEGAN))"
-                      r"(PATH|CC|CFLAGS|\w+SAN_OPTIONS|(CAKE|DATACAKE|CRDT|DISK_SPACE)_\w+)")
+                      r"(PATH|CC|CFLAGS|LD_\w+|PYTHONPATH|\w+SAN_OPTIONS|(CAKE|DATACAKE|CRDT|DISK_SPACE)_\w+)")
 ELAPSED_PRECISION_S = 0.01  # CTest rounds the duration of a step.
 
 

@@ -305,7 +305,7 @@ static void check_min_replicas(migration_t *migration, const source_t *source)
     snprintf(
         text, sizeof(text),
         "the source %s counts the migration for min-replicas-to-write, and so accepts writes with one real replica "
-        "fewer; raise that setting by one until the migration ends",
+        "fewer; to avoid that, migrate from a replica",
         source->address.name);
     if (*info_field(source->link.reply, "min_slaves_good_slaves") != 0 && !migration->follower.uses_events)
         warn(migration, text);

@@ -206,9 +206,9 @@ bool sources_check_shutdown(sources_t *sources)
         if (!link_call(&source->link, WORDS(WORD("INFO"))))
             return false;
         const redisReply *info = source->link.reply;
-        replica_leave_at(source->replica, *info_field(info, "shutdown_in_milliseconds") == 0
-                                              ? REPLICA_STAYS
-                                              : strtoull(info_field(info, "master_repl_offset"), NULL, 10));
+        const bool is_stopping = *info_field(info, "shutdown_in_milliseconds") != 0;
+        const char *offset = info_field(info, "master_repl_offset");
+        replica_leave_at(source->replica, is_stopping && *offset != 0 ? strtoull(offset, NULL, 10) : REPLICA_STAYS);
     }
     sources->asked_ms = monotonic_ms();
     return true;
