@@ -11,6 +11,10 @@
 #define FORMING_NS            (60 * CAKE__SECOND_NS)
 #define EVENTS_PER_SECOND_MAX UINT64_C(50000) /* of each node */
 
+/* A lowered budget of the event loop makes commands so slow that a crowd, or the repeated attempts of transactions across
+ * shards, would overload a healthy node. Those runs therefore have faster hosts. */
+#define SHARDED_SPEEDUP 16u
+
 void *cake__sim_alloc(size_t size)
 {
     void *block = cake__calloc(&cake__libc_alloc, 1, size);
@@ -132,6 +136,7 @@ static void run_phases(cake__trial_t *trial)
 static int make_world(cake__trial_t *trial)
 {
     cake__world_options_t options = {.seed = trial->seed,
+                                     .speedup = cake__has_sharded_workload(trial) ? SHARDED_SPEEDUP : trial->plan.crowd,
                                      .latency_max_ns = trial->plan.latency_max_ns,
                                      .clock_offset_max_ms = trial->plan.clock_offset_ms,
                                      .clock_drift_max_ppm = trial->plan.clock_drift_ppm};

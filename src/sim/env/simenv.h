@@ -58,6 +58,7 @@ typedef struct cake__world_options {
     uint64_t give_up_min_ns, give_up_max_ns;    /* how long a sender waits for a stalled path: 20 s to 60 s */
     uint64_t clock_offset_max_ms;               /* wall clocks start off by up to this, either way: 0 */
     uint64_t clock_drift_max_ppm;               /* and run fast or slow by up to this: 0 */
+    uint64_t speedup;                           /* Hosts do the work of cake__env_charge this many times as fast: 1 */
     size_t stream_buffer_bytes;                 /* in flight and unread, per direction: 256 KiB */
     const cake_alloc_t *alloc;                  /* the world's own memory: the C library's */
     const cake_log_t *log;                      /* what the hosts log, with time and host in front: nothing */

@@ -205,7 +205,7 @@ static void run_on_host(cake__world_t *world, cake__host_t *host, cake__sim_even
     world->in_lane = false;
     cake__sim_run_deferred(host->env);
     world->current = NULL;
-    host->busy_until_ns = world->now_ns + host->event_cost_ns + host->charged_ns;
+    host->busy_until_ns = world->now_ns + host->event_cost_ns + host->charged_ns / world->options.speedup;
     host->longest_step_ns = cake__max_u64(host->longest_step_ns, host->charged_ns);
     host->charged_ns = 0;
     cake__sim_wake(host);
@@ -432,6 +432,7 @@ static void set_options(cake__world_t *world, const cake__world_options_t *optio
     to->connect_timeout_ns = or_default(to->connect_timeout_ns, 30 * s);
     to->give_up_min_ns = or_default(to->give_up_min_ns, 20 * s);
     to->give_up_max_ns = or_default(to->give_up_max_ns, cake__max_u64(60 * s, to->give_up_min_ns));
+    to->speedup = or_default(to->speedup, 1);
     to->stream_buffer_bytes = or_default(to->stream_buffer_bytes, 256 * 1024);
     cake__world_set_faults(world, &options->faults);
 }

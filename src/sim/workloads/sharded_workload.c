@@ -5,7 +5,6 @@
 
 #include <stdio.h>
 
-#define CALM_BUDGET      256u /* A lower budget slows the nodes so much that requests can time out without any fault. */
 #define REPLACE_AFTER_NS (300 * CAKE__SECOND_NS) /* By default, the shard of a lost node stays for this long. */
 #define SETTLING_NS      (120 * CAKE__SECOND_NS)
 #define EXAGGERATION     64u
@@ -59,8 +58,6 @@ void cake__sharded_begin(cake__consistent_run_t *run)
     name_keys(run);
     cake__swaps_begin(run);
     run->leaders_only_read = false;
-    if (!cake__may_requests_fail(run) && run->loop_budget != 0)
-        run->loop_budget = CALM_BUDGET;
     cake__note(run->trial, "the option for the databases %x is %s, and the cells are in database %u",
                (unsigned)sharded->dbs, sharded->wants_option ? "set" : "not yet set", sharded->cell_db);
 }
