@@ -34,14 +34,17 @@ typedef enum {
     CATCHING_UP,     /* the others know the new registry, but nothing is pulled from them */
     FORGOTTEN_COUNT, /* those that were forgotten are left out at once */
     OWN_BASE,        /* who comes from another data centre goes on with the registry that is known there */
+    REPLACED_DISKS,  /* A node does not ask the others which disks they have seen replaced. */
     PART_COUNT
 } part_t;
 
 typedef struct {
     uint8_t registry[NODES_MAX]; /* lengths, as src/store/replicas/registry.c has them */
     uint8_t base[NODES_MAX];     /* the registry by which it counted last, if it has_base */
+    uint8_t replaced[NODES_MAX]; /* This is the greatest known length of the earlier disks of each node. */
     uint8_t caught;              /* whom it has caught up with since both know `registry` */
     bool is_part, has_base, has_write;
+    bool is_newcomer; /* The node has taken a length, but has never settled. */
 } node_t;
 
 typedef struct {
@@ -61,6 +64,9 @@ typedef struct {
     /* The nodes are those of one data centre, as local_quorum counts them. New ones join by a replica in another one,
      * which has nothing that was acknowledged here alone. (Who leaves the data centre is forgotten here.) */
     bool are_local;
+    /* The search begins when the new nodes have joined without the first node. Only the first node has not heard of
+     * them, and no node has settled since. Only the new nodes lose their disks, and only after the write. */
+    bool has_grown;
 } case_t;
 
 typedef struct {
@@ -147,7 +153,7 @@ static bool is_settled(const search_t *search, const node_t *node)
     return node->has_base && (search->without == SETTLING || is_same(node->base, node->registry));
 }
 
-static bool is_open(const search_t *search, const node_t *node, int self)
+static cake__transition_t count_transition(const search_t *search, const node_t *node, int self)
 {
     cake__transition_t transition = {0};
     for (int i = 0; i < NODES_MAX; i++) {
@@ -156,9 +162,28 @@ static bool is_open(const search_t *search, const node_t *node, int self)
             before = now;
         if (search->without == FORGOTTEN_COUNT && now % 2 == 0)
             before = now;
-        cake__transition_count(&transition, before, now, i == self || (node->caught >> i & 1) != 0);
+        cake__transition_count(&transition, before, node->replaced[i], now, i == self || (node->caught >> i & 1) != 0);
     }
+    return transition;
+}
+
+static bool is_open(const search_t *search, const node_t *node, int self)
+{
+    const cake__transition_t transition = count_transition(search, node, self);
     return cake__transition_is_open(&transition);
+}
+
+static void take_replaced(const search_t *search, node_t *node, const node_t *from)
+{
+    for (int i = 0; i < NODES_MAX && search->without != REPLACED_DISKS; i++)
+        node->replaced[i] = from->replaced[i] > node->replaced[i] ? from->replaced[i] : node->replaced[i];
+}
+
+static void adopt_registry(node_t *node)
+{
+    memcpy(node->base, node->registry, NODES_MAX);
+    node->has_base = true;
+    node->is_newcomer = false;
 }
 
 /* The registry of a node has changed. What its write was told before is counted anew. */
@@ -189,8 +214,13 @@ static void learn(search_t *search, const state_t *state, int id, int from)
     const node_t *other = &state->nodes[from];
     bool is_refuted = node->is_part && other->registry[id] > node->registry[id];
     bool is_forgotten = is_refuted && other->registry[id] == node->registry[id] + 1;
-    for (int i = 0; i < NODES_MAX; i++)
-        node->registry[i] = other->registry[i] > node->registry[i] ? other->registry[i] : node->registry[i];
+    for (int i = 0; i < NODES_MAX; i++) {
+        if (other->registry[i] <= node->registry[i])
+            continue;
+        if (i != id && !cake__is_same_disk(node->registry[i], other->registry[i]))
+            node->replaced[i] = node->registry[i] > node->replaced[i] ? node->registry[i] : node->replaced[i];
+        node->registry[i] = other->registry[i];
+    }
     if (is_same(node->registry, state->nodes[id].registry))
         return;
     if (is_forgotten)
@@ -210,7 +240,7 @@ static void join(search_t *search, const state_t *state, int id, int from)
     const node_t *other = &state->nodes[from];
     if (node->is_part || !other->is_part || !is_same(node->registry, other->registry))
         return;
-    node->is_part = true;
+    node->is_part = node->is_newcomer = true;
     node->has_write = other->has_write && !search->what->are_local;
     node->has_base = is_settled(search, other) || search->what->are_local;
     if (node->has_base && (!search->what->are_local || search->without == OWN_BASE))
@@ -231,10 +261,9 @@ static void catch_up(search_t *search, const state_t *state, int id, int with)
     node->caught |= (uint8_t)(1u << with);
     if (search->without != CATCHING_UP)
         node->has_write |= other->has_write;
-    if (is_settled(search, other)) {
-        memcpy(node->base, node->registry, NODES_MAX);
-        node->has_base = true;
-    }
+    take_replaced(search, node, other);
+    if (is_settled(search, other))
+        adopt_registry(node);
     push(search, &next);
 }
 
@@ -244,7 +273,7 @@ static void settle(search_t *search, const state_t *state, int id)
     node_t *node = &next.nodes[id];
     if (!node->has_base || is_same(node->base, node->registry) || !is_open(search, node, id))
         return;
-    memcpy(node->base, node->registry, NODES_MAX);
+    adopt_registry(node);
     push(search, &next);
 }
 
@@ -261,6 +290,7 @@ static uint32_t find_agreeing(const search_t *search, const state_t *state, int 
     return agreeing;
 }
 
+/* A newcomer counts toward a majority without sending its data. */
 static void settle_at_once(search_t *search, const state_t *state, int id)
 {
     uint32_t agreeing = find_agreeing(search, state, id, false);
@@ -270,18 +300,26 @@ static void settle_at_once(search_t *search, const state_t *state, int id)
     for (uint32_t with = agreeing; with != 0; with = (with - 1) & agreeing) {
         state_t next = *state;
         node_t *settled = &next.nodes[id];
-        bool has_followed = false;
-        for (int i = 0; i < NODES_MAX; i++) {
-            bool is_with = (with >> i & 1) != 0;
-            has_followed |= is_with && is_settled(search, &state->nodes[i]);
-            settled->has_write |= is_with && search->without != CATCHING_UP && state->nodes[i].has_write;
-        }
-        settled->caught = (uint8_t)with;
-        if ((with >> id & 1) == 0 || (!has_followed && !(node->has_base && is_open(search, settled, id))))
+        node_t informed = *node;
+        bool has_followed = false, have_joined_write = false, have_write = false;
+        if ((with >> id & 1) == 0)
             continue;
-        settled->caught = 0;
-        settled->has_base = true;
-        memcpy(settled->base, settled->registry, NODES_MAX);
+        for (int i = 0; i < NODES_MAX; i++) {
+            const node_t *other = &state->nodes[i];
+            if ((with >> i & 1) == 0)
+                continue;
+            has_followed |= is_settled(search, other);
+            have_write |= other->has_write;
+            have_joined_write |= other->has_write && !other->is_newcomer;
+            take_replaced(search, &informed, other);
+        }
+        informed.caught = (uint8_t)with;
+        const cake__transition_t transition = count_transition(search, &informed, id);
+        if (!has_followed && !(node->has_base && cake__transition_is_open(&transition)))
+            continue;
+        if (search->without != CATCHING_UP)
+            settled->has_write |= cake__transition_has_majority(&transition) ? have_joined_write : have_write;
+        adopt_registry(settled);
         push(search, &next);
     }
 }
@@ -352,6 +390,8 @@ static void lose_disk(search_t *search, const state_t *state, int id)
     state_t next = *state;
     if (state->losses == 0 || !state->nodes[id].is_part || (state->phase == UNDER_WAY && state->writer == id))
         return;
+    if (search->what->has_grown && (id < search->what->old || state->phase != ACKNOWLEDGED))
+        return;
     next.losses--;
     next.nodes[id] = (node_t){0};
     push(search, &next);
@@ -414,6 +454,19 @@ static void step(search_t *search, const state_t *state)
     }
 }
 
+static void grow(const search_t *search, state_t *state)
+{
+    for (int id = search->what->old; id < search->what->nodes; id++) {
+        state->nodes[id] = state->nodes[0];
+        state->nodes[id].is_newcomer = true;
+        claim(search, state, id);
+    }
+    for (int id = search->what->old; id < search->what->nodes; id++) {
+        for (int i = 1; i < search->what->nodes; i++)
+            state->nodes[i].registry[id] = state->nodes[id].registry[id];
+    }
+}
+
 /* Whether the promise holds in every state that can be reached. */
 static bool holds(const case_t *what, part_t without, size_t *states)
 {
@@ -428,6 +481,8 @@ static bool holds(const case_t *what, part_t without, size_t *states)
         for (int k = 0; k < what->old; k++)
             first.nodes[i].registry[k] = first.nodes[i].base[k] = CAKE__DISK_STEP + 1;
     }
+    if (what->has_grown)
+        grow(&search, &first);
     push(&search, &first);
     while (search.count > 0 && !search.is_broken) {
         state_t state = search.stack[--search.count];
@@ -440,28 +495,29 @@ static bool holds(const case_t *what, part_t without, size_t *states)
 }
 
 static const case_t cases[] = {
-    {"three, one loses its disk", 3, 3, 1, 0, false, false},
-    {"three, one is forgotten and comes back", 3, 3, 0, 1, false, false},
-    {"three and a new one, one loses its disk", 4, 3, 1, 0, true, false},
-    {"three and a new one, one is forgotten and comes back", 4, 3, 0, 1, true, false},
-    {"three and two new ones", 5, 3, 0, 0, true, false},
-    {"one and three new ones", 4, 1, 0, 0, true, false},
-    {"five, one is forgotten and comes back", 5, 5, 0, 1, true, false},
-    {"three here and one from elsewhere, one loses its disk", 4, 3, 1, 0, true, true},
-    {"three here and one from elsewhere, one leaves and comes back", 4, 3, 0, 1, true, true},
-    {"three here and two from elsewhere", 5, 3, 0, 0, true, true},
+    {"three, one loses its disk", 3, 3, 1, 0, false, false, false},
+    {"three, one is forgotten and comes back", 3, 3, 0, 1, false, false, false},
+    {"three and a new one, one loses its disk", 4, 3, 1, 0, true, false, false},
+    {"three and a new one, one is forgotten and comes back", 4, 3, 0, 1, true, false, false},
+    {"three and two new ones", 5, 3, 0, 0, true, false, false},
+    {"one and three new ones", 4, 1, 0, 0, true, false, false},
+    {"five, one is forgotten and comes back", 5, 5, 0, 1, true, false, false},
+    {"three here and one from elsewhere, one loses its disk", 4, 3, 1, 0, true, true, false},
+    {"three here and one from elsewhere, one leaves and comes back", 4, 3, 0, 1, true, true, false},
+    {"three here and two from elsewhere", 5, 3, 0, 0, true, true, false},
 };
 
 static const case_t large_cases[] = {
-    {"four, two are forgotten and come back", 4, 4, 0, 2, true, false},
-    {"five, one is forgotten and comes back, one loses its disk", 5, 5, 1, 1, true, false},
-    {"five, two lose their disks", 5, 5, 2, 0, true, false},
-    {"three and a new one, step by step", 4, 3, 0, 0, false, false},
-    {"four, one loses its disk, step by step", 4, 4, 1, 0, false, false},
+    {"three have grown to five, both new ones lose their disks", 5, 3, 2, 0, true, false, true},
+    {"four, two are forgotten and come back", 4, 4, 0, 2, true, false, false},
+    {"five, one is forgotten and comes back, one loses its disk", 5, 5, 1, 1, true, false, false},
+    {"five, two lose their disks", 5, 5, 2, 0, true, false, false},
+    {"three and a new one, step by step", 4, 3, 0, 0, false, false, false},
+    {"four, one loses its disk, step by step", 4, 4, 1, 0, false, false, false},
 };
 
 /* Too large to be explored whole; but what is left out soon shows in it. */
-static const case_t two_of_five = {"five, two are forgotten and come back", 5, 5, 0, 2, true, false};
+static const case_t two_of_five = {"five, two are forgotten and come back", 5, 5, 0, 2, true, false, false};
 
 static void a_read_sees_what_was_acknowledged_before(void **state)
 {
@@ -477,9 +533,10 @@ static void no_part_of_the_rule_can_be_left_out(void **state)
         part_t part;
         const case_t *shows_in;
     } parts[] = {
-        {DISK_IDENTITY, &cases[0]}, {SETTLING, &cases[0]},         {OLDER_REGISTRY, &cases[0]},
-        {CATCHING_UP, &cases[0]},   {SAME_REGISTRY, &two_of_five}, {FORGOTTEN_COUNT, &two_of_five},
-        {OWN_BASE, &cases[7]},
+        {DISK_IDENTITY, &cases[0]},    {SETTLING, &cases[0]},
+        {OLDER_REGISTRY, &cases[0]},   {CATCHING_UP, &cases[0]},
+        {SAME_REGISTRY, &two_of_five}, {FORGOTTEN_COUNT, &two_of_five},
+        {OWN_BASE, &cases[7]},         {REPLACED_DISKS, &large_cases[0]},
     };
     size_t states;
     (void)state;

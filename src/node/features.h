@@ -51,7 +51,9 @@
  *   CROSS_SHARD       runs any command across the shards of a database (resp/modes/consistent/formats/transcript.h)
  *   KEYSPACE_CHANGES  reads format 3 of the plan (store/sharding/plan.h), and the sizes of shards in a survey, and
  *                     compares the digests of shards (store/sharding/poll.c)
- *   READ_BARRIERS     answers read barriers (store/reading/barrier.h), and runs them for forwarded requests */
+ *   READ_BARRIERS     answers read barriers (store/reading/barrier.h), and runs them for forwarded requests
+ *   REPLACED_DISKS    lists the replaced disks of the replicas when it exchanges registries
+ *                     (store/replicas/registry.c) */
 #define CAKE__FEATURES(X)                                                                                              \
     X(TELLS, 0, "versions")                                                                                            \
     X(SETTLES, 1, "settling")                                                                                          \
@@ -78,7 +80,8 @@
     X(PIPELINES, 37, "mixed pipelines and reads on followers")                                                         \
     X(CROSS_SHARD, 38, "commands and scripts across shards")                                                           \
     X(KEYSPACE_CHANGES, 39, "changes and deletions of sharded keyspaces")                                              \
-    X(READ_BARRIERS, 40, "consistency levels for scans and types")
+    X(READ_BARRIERS, 40, "consistency levels for scans and types")                                                     \
+    X(REPLACED_DISKS, 41, "lists of replaced disks")
 
 typedef enum cake__feature {
 #define CAKE__FEATURE_ENUM(name, bit, text) CAKE__FEATURE_##name = (bit),

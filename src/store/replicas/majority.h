@@ -23,11 +23,15 @@ static inline bool cake__is_same_disk(uint32_t before, uint32_t now)
 typedef struct cake__transition {
     uint32_t kept, kept_caught;       /* in both, with the same disk */
     uint32_t added, added_caught;     /* only in the later one, or forgotten in between */
+    uint32_t added_replaced;          /* of added_caught: those that may have had another disk in between */
     uint32_t changed, changed_caught; /* in both, but with another disk */
     uint32_t dropped;                 /* forgotten since, also if it was added in between */
 } cake__transition_t;
 
-static inline void cake__transition_count(cake__transition_t *transition, uint32_t before, uint32_t now, bool is_caught)
+/* `replaced` is the greatest length that an earlier disk of the replica may have had. The two registries cannot show a
+ * disk that was both added and replaced between them. */
+static inline void cake__transition_count(cake__transition_t *transition, uint32_t before, uint32_t replaced,
+                                          uint32_t now, bool is_caught)
 {
     bool was = before % 2 == 1, is = now % 2 == 1;
     if (was && before == now) {
@@ -36,6 +40,7 @@ static inline void cake__transition_count(cake__transition_t *transition, uint32
     } else if (is && (!was || cake__is_same_disk(before, now))) {
         transition->added++;
         transition->added_caught += is_caught;
+        transition->added_replaced += is_caught && replaced > before;
     } else if (is) {
         transition->changed++;
         transition->changed_caught += is_caught;
@@ -46,11 +51,15 @@ static inline void cake__transition_count(cake__transition_t *transition, uint32
 
 /* Others may have counted any set between the two registries, and made quorums of it. This node has caught up with more
  * than half of each such set: of the worst one, which has everybody who was forgotten, the old disks, and of the added
- * ones only those with whom it has not caught up. */
+ * ones only those with whom it has not caught up.
+ *
+ * The earlier disks of the added replicas were in such sets too. Half of the set that includes them suffices, because
+ * half of a set overlaps each of its majorities. A single added replica therefore never depends on `replaced`. */
 static inline bool cake__transition_has_majority(const cake__transition_t *transition)
 {
     uint32_t others = transition->added - transition->added_caught + transition->changed + transition->dropped;
-    return 2 * transition->kept_caught > transition->kept + others;
+    return 2 * transition->kept_caught > transition->kept + others &&
+           2 * transition->kept_caught >= transition->kept + others + transition->added_replaced;
 }
 
 /* This node has caught up with such a majority, or with every replica that there is. */

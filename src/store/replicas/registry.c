@@ -14,11 +14,18 @@
  * have that of a new one. Hence it counts only from nodes with which registries were exchanged since they were last
  * away.
  *
- *   registry  hail, entries    answer  the same
+ * A greater length hides the disk that it replaces, but that disk may have acknowledged writes. Each node therefore
+ * remembers the last replaced disk of each id, and lists those disks for peers with CAKE__FEATURE_REPLACED_DISKS.
+ *
+ *   registry  hail, entries, perhaps disks    answer  the same, with disks only if the request has them
  *             entries: count varint, by node id: id u16, length varint, heard u64 (Unix ms), data centre string
+ *             disks: count varint, by node id: id u16, length varint
  *
  * Meta "replica/ID": version u8, heard u64 (Unix ms), length u32, data centre string. Version 1 has no length, and is
- * always a replica. */
+ * always a replica.
+ *
+ * Meta "base/ID": the length u32 of the last replaced disk. It is written in one batch with "replica/ID". With this
+ * prefix, store/found.c erases it together with the base, also in older versions. */
 
 #include "store/replicas/registry.h"
 
@@ -46,6 +53,7 @@
 #define URGENT_PERCENT      75u
 #define URGENT_MS           10000u
 #define REPLICA_META        "replica/"
+#define REPLACED_META       "base/"
 #define META_VERSION        2u
 #define EXCHANGE_TIMEOUT_MS 5000u
 #define EXCHANGE_PAUSE_MS   10u /* between two with one peer; its next hail tells what still differs */
@@ -79,6 +87,8 @@ static registration_t *set_length(cake__peer_t *peer, uint32_t length)
                   "node %u was removed (forgotten): it no longer counts toward consistency levels, and must join again "
                   "if it comes back",
                   peer->node_id);
+    if (!cake__is_same_disk(peer->length, length))
+        peer->settling.replaced = (uint32_t)cake__max_u64(peer->settling.replaced, peer->length);
     peer->length = length;
     peer->is_replica = is_replica(length);
     store->peers->candidates_are_valid = false;
@@ -171,9 +181,10 @@ struct registration {
     forget_request_t *request; /* NULL: nobody waits for it */
     uint16_t node_id;
     uint32_t length;
-    cake_meta_write_t metas[3]; /* the entry, for a peer its version, the base if that is not there yet */
-    char name[24];
-    uint8_t value[96];
+    /* The entry, for a peer its version and its replaced disk, and the base if that is not there yet. */
+    cake_meta_write_t metas[4];
+    char name[24], replaced_name[24];
+    uint8_t value[96], replaced[4];
     cake__version_meta_t version;
     cake__base_meta_t base;
 };
@@ -214,6 +225,15 @@ static void finish_registration(cake__task_t *task, int err)
         cake__join_try(store);
 }
 
+static void add_replaced(registration_t *registration, const cake__peer_t *peer)
+{
+    char *name = registration->replaced_name;
+    snprintf(name, sizeof registration->replaced_name, REPLACED_META "%u", (unsigned)peer->node_id);
+    cake__store_le(registration->replaced, peer->settling.replaced, sizeof registration->replaced);
+    registration->metas[registration->task.meta_count++] =
+        (cake_meta_write_t){cake__slice_str(name), cake__slice(registration->replaced, sizeof registration->replaced)};
+}
+
 /* peer NULL: this node. */
 static registration_t *store_entry(cake_store_t *store, uint16_t node_id, cake__peer_t *peer)
 {
@@ -243,6 +263,8 @@ static registration_t *store_entry(cake_store_t *store, uint16_t node_id, cake__
         cake__version_meta(peer, &registration->version);
         registration->metas[registration->task.meta_count++] = registration->version.write;
         peer->stored_wall_ms = peer->heard_wall_ms;
+        if (peer->settling.replaced != 0)
+            add_replaced(registration, peer);
     }
     if (has_base)
         registration->metas[registration->task.meta_count++] = registration->base.write;
@@ -275,20 +297,26 @@ typedef struct {
     int err;
 } loading_t;
 
+/* Returns 0 if the name has no valid id after the prefix. */
+static uint16_t id_in(cake_slice_t name, const char *prefix)
+{
+    unsigned long id = 0;
+    for (size_t i = strlen(prefix); i < name.len && id <= UINT16_MAX; i++)
+        id = id * 10 + (unsigned long)(((const char *)name.data)[i] - '0');
+    return id > UINT16_MAX ? 0 : (uint16_t)id;
+}
+
 static int on_entry(void *arg, cake_slice_t name, cake_slice_t value)
 {
     loading_t *loading = arg;
     cake_store_t *store = loading->store;
     const uint8_t *at = value.data;
-    unsigned long id = 0;
-    for (size_t i = strlen(REPLICA_META); i < name.len && id <= UINT16_MAX; i++)
-        id = id * 10 + (unsigned long)(((const char *)name.data)[i] - '0');
+    const uint16_t node_id = id_in(name, REPLICA_META);
     size_t head = value.len > 0 && at[0] == 1 ? 9 : 13;
     if (value.len < head || value.len - head >= sizeof((cake__peer_t *)0)->data_center || at[0] == 0 ||
-        at[0] > META_VERSION || id == 0 || id > UINT16_MAX)
+        at[0] > META_VERSION || node_id == 0)
         return loading->err = CAKE_ECORRUPT;
     uint32_t length = head == 9 ? 1 : (uint32_t)cake__load_le(at + 9, 4);
-    uint16_t node_id = (uint16_t)id;
     if (node_id == cake_node_id(store->node)) {
         cake_slice_t data_center = cake__slice(at + head, value.len - head);
         bool is_same_place = cake__slice_equal(data_center, cake__slice_str(cake_node_data_center(store->node)));
@@ -310,6 +338,24 @@ static int on_entry(void *arg, cake_slice_t name, cake_slice_t value)
     return 0;
 }
 
+/* A replaced disk is always older than the present disk, so this function ignores any other length. */
+static void note_replaced(cake_store_t *store, uint16_t node_id, uint64_t length)
+{
+    cake__settling_t *settling = store->settling;
+    cake__peer_t *peer = cake__peer_find(store, node_id);
+    if (node_id == cake_node_id(store->node) && length < settling->own_length)
+        settling->own_replaced = (uint32_t)cake__max_u64(settling->own_replaced, length);
+    else if (peer != NULL && length < peer->length)
+        peer->settling.replaced = (uint32_t)cake__max_u64(peer->settling.replaced, length);
+}
+
+static int on_replaced(void *store, cake_slice_t name, cake_slice_t value)
+{
+    if (value.len == sizeof(uint32_t))
+        note_replaced(store, id_in(name, REPLACED_META), cake__load_le(value.data, sizeof(uint32_t)));
+    return 0;
+}
+
 int cake__registry_load(cake_store_t *store)
 {
     loading_t loading = {.store = store};
@@ -317,7 +363,9 @@ int cake__registry_load(cake_store_t *store)
     if (loading.err != 0 || err != 0)
         return loading.err != 0 ? loading.err : err;
     store->settling->stored_registry = store->settling->registry;
-    err = cake__versions_load(store);
+    err = store->storage->ops->metas(store->storage, 0, cake__slice_str(REPLACED_META), on_replaced, store);
+    if (err == 0)
+        err = cake__versions_load(store);
     if (err == 0)
         err = cake__contacts_load(store);
     return err != 0 ? err : cake__settle_load(store);
@@ -372,10 +420,38 @@ static void put_entries(cake_store_t *store, cake__buf_t *out)
         put_entry(out, &own);
 }
 
+static void put_disks(const cake_store_t *store, cake__buf_t *out)
+{
+    size_t count = 0;
+    CAKE_LIST_FOR_EACH(link, &store->peers->all)
+    count += CAKE_CONTAINER_OF(link, cake__peer_t, link)->settling.replaced != 0;
+    cake__put_varint(out, count);
+    CAKE_LIST_FOR_EACH(link, &store->peers->all)
+    {
+        const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
+        if (peer->settling.replaced == 0)
+            continue;
+        cake__put_u16(out, peer->node_id);
+        cake__put_varint(out, peer->settling.replaced);
+    }
+}
+
+static void read_disks(cake_store_t *store, cake__reader_t *reader, bool merges)
+{
+    uint64_t count = cake__get_varint(reader);
+    for (uint64_t i = 0; i < count && reader->err == 0; i++) {
+        uint16_t node_id = cake__get_u16(reader);
+        uint64_t length = cake__get_varint(reader);
+        if (merges)
+            note_replaced(store, node_id, length);
+    }
+}
+
 /* Who has sent entries. */
 typedef struct {
     uint16_t node_id;
     uint64_t wall_ms; /* its time of day, by which its signs of life go; 0: it has no entry of its own */
+    bool has_disks;   /* The list of replaced disks follows the entries. */
 } sender_t;
 
 static int merge(cake_store_t *store, const sender_t *sender, const entry_t *entry)
@@ -429,23 +505,30 @@ static int read_entries(cake_store_t *store, cake__reader_t reader, sender_t *se
         if (err != 0)
             return err;
     }
+    sender->has_disks = cake__reader_left(&reader) > 0;
+    if (sender->has_disks)
+        read_disks(store, &reader, merges);
     return cake__reader_done(&reader) ? 0 : CAKE_EPARSE;
 }
 
-int cake__registry_take(cake_store_t *store, uint16_t sender, cake_slice_t entries)
+static int take_entries(cake_store_t *store, sender_t *from, cake_slice_t entries)
 {
     cake__reader_t reader = cake__reader(entries.data, entries.len);
     uint32_t before = store->settling->registry;
     bool was_claimed = store->settling->is_claimed;
-    sender_t from = {.node_id = sender};
-    int err = read_entries(store, reader, &from, false);
+    int err = read_entries(store, reader, from, false);
     if (err == 0)
-        err = read_entries(store, reader, &from, true);
+        err = read_entries(store, reader, from, true);
     if (store->settling->registry != before)
         cake__registry_changed(store);
     if (store->is_joined || was_claimed)
         cake__registry_join(store); /* this node was forgotten, but is here */
     return err;
+}
+
+int cake__registry_take(cake_store_t *store, uint16_t sender, cake_slice_t entries)
+{
+    return take_entries(store, &(sender_t){.node_id = sender}, entries);
 }
 
 /* ---- exchanging ---------------------------------------------------------------------------------------------------*/
@@ -456,31 +539,46 @@ typedef struct {
     uint32_t doubts; /* about the peer, when it was asked */
 } exchange_t;
 
-static void put_message(cake_store_t *store, cake__buf_t *out)
+static bool takes_disks(const cake__peer_t *peer)
+{
+    return cake__version_understands(&peer->store->node->version, CAKE__FEATURE_REPLACED_DISKS) &&
+           cake__peer_understands(peer, CAKE__FEATURE_REPLACED_DISKS);
+}
+
+bool cake__registry_has_disks(const cake__peer_t *peer)
+{
+    return peer->settling.has_listed_disks || (!takes_disks(peer) && !cake__peer_awaits_version(peer));
+}
+
+static void put_message(cake_store_t *store, bool has_disks, cake__buf_t *out)
 {
     cake__buf_init(out, store->alloc);
     cake__put_hail(store, out);
     put_entries(store, out);
+    if (has_disks)
+        put_disks(store, out);
 }
 
 /* The hail is taken after the entries: the hash in it is that of the sender's registry with these entries.
  *
  * is_new: it was sent after all that this node has heard of the peer. If not, the peer may know others by now, and have
  * answered since: that answer must not count by what it knew before. */
-static int take_message(cake_store_t *store, cake_slice_t body, bool is_new)
+static int take_message(cake_store_t *store, cake_slice_t body, bool is_new, sender_t *from)
 {
     cake__reader_t reader = cake__reader(body.data, body.len);
     cake__hail_t hail;
     int err = cake__get_hail(store, &reader, &hail);
     if (err == 0) {
         size_t left = cake__reader_left(&reader);
-        err = cake__registry_take(store, hail.node_id, cake__slice(cake__get_bytes(&reader, left), left));
+        from->node_id = hail.node_id;
+        err = take_entries(store, from, cake__slice(cake__get_bytes(&reader, left), left));
     }
     cake__peer_t *peer = err == 0 ? cake__peer_learn(store, hail.node_id) : NULL;
     if (peer != NULL) {
         bool was_met = peer->settling.is_met;
         peer->settling.is_met |= is_new;
         (void)cake__peer_heard(store, &hail);
+        peer->settling.has_listed_disks |= from->has_disks && cake__registry_is_known(peer);
         if (!was_met && cake__registry_agrees(peer))
             cake__writes_recount(store);
     }
@@ -494,27 +592,26 @@ static void on_exchanged(cake_reply_t *reply, void *arg)
     cake__peer_t *peer = cake__peer_find(store, exchange->node_id);
     peer->is_exchanging = false;
     bool is_new = exchange->doubts == peer->settling.doubts;
-    if (cake_reply_err(reply) == 0)
-        (void)take_message(store, cake_reply_body(reply), is_new); /* after an error the next hail starts another one */
+    if (cake_reply_err(reply) == 0) /* after an error the next hail starts another one */
+        (void)take_message(store, cake_reply_body(reply), is_new, &(sender_t){0});
     cake__join_try(store);
     cake__free(store->alloc, exchange);
     cake_reply_free(reply);
 }
 
-void cake__registry_compare(cake__peer_t *peer)
+static void exchange_with(cake__peer_t *peer)
 {
     cake_store_t *store = peer->store;
     uint64_t now_ns = cake__now_ns(store->env);
     bool is_soon = now_ns - peer->exchanged_ns < EXCHANGE_PAUSE_MS * CAKE_NS_PER_MS;
-    if (cake__registry_is_known(peer) || peer->is_exchanging || is_soon || !cake__peer_is_there(peer) ||
-        store->state != CAKE__STORE_RUNNING)
+    if (peer->is_exchanging || is_soon || !cake__peer_is_there(peer) || store->state != CAKE__STORE_RUNNING)
         return;
     exchange_t *exchange = cake__calloc(store->alloc, 1, sizeof *exchange);
     if (exchange == NULL)
         return;
     *exchange = (exchange_t){store, peer->node_id, peer->settling.doubts};
     cake__buf_t out;
-    put_message(store, &out);
+    put_message(store, takes_disks(peer), &out);
     cake_slice_t body = cake__buf_slice(&out);
     int err = out.err;
     if (err == 0)
@@ -526,12 +623,25 @@ void cake__registry_compare(cake__peer_t *peer)
     cake__buf_free(&out);
 }
 
+void cake__registry_compare(cake__peer_t *peer)
+{
+    if (!cake__registry_is_known(peer))
+        exchange_with(peer);
+}
+
+void cake__registry_ask_disks(cake__peer_t *peer)
+{
+    if (takes_disks(peer) && !peer->settling.has_listed_disks)
+        exchange_with(peer);
+}
+
 void cake__handle_registry(cake_rpc_call_t *call, void *arg)
 {
     cake_store_t *store = arg;
-    int err = cake__store_is_stopping(store) ? CAKE_ECLOSED : take_message(store, cake_rpc_body(call), false);
+    sender_t from = {0};
+    int err = cake__store_is_stopping(store) ? CAKE_ECLOSED : take_message(store, cake_rpc_body(call), false, &from);
     cake__buf_t out;
-    put_message(store, &out);
+    put_message(store, from.has_disks, &out);
     cake__end_request(call, err, &out);
     cake__join_try(store);
 }

@@ -12,6 +12,10 @@ void cake__registry_heard(cake__peer_t *peer, const cake__hail_t *hail); /* for 
 bool cake__registry_agrees(const cake__peer_t *peer);                    /* it counts by the same replicas */
 bool cake__registry_is_known(const cake__peer_t *peer);                  /* it knows them, and may be behind */
 void cake__registry_compare(cake__peer_t *peer);                         /* if not, exchanges registries with it */
+/* Exchanges registries with the peer, if the peer can list the replaced disks and has not done so yet. */
+void cake__registry_ask_disks(cake__peer_t *peer);
+/* Returns whether this node knows all replaced disks that the peer knows. Versions up to 0.5.0 know none. */
+bool cake__registry_has_disks(const cake__peer_t *peer);
 void cake__registry_changed(void *store);
 void cake__registry_store_again(cake_store_t *store); /* what the disk has refused */
 void cake__registry_drop_silent(cake_store_t *store); /* forgets those that were silent for forget_after */

@@ -293,6 +293,7 @@ static void catch_up(cake__peer_t *peer)
         cake__registry_compare(peer);
         return;
     }
+    cake__registry_ask_disks(peer);
     bool is_asked = settling->is_asked && peer->listed_registry != 0;
     if (is_asked && (!settling->is_listed || cake__lacks_listed(store, peer->node_id)))
         return;
@@ -306,36 +307,59 @@ static void catch_up(cake__peer_t *peer)
     peer->listed_registry = 1;
 }
 
-/* This node has what it acknowledged itself, also if it was away for long. So a majority that was off as a whole needs
- * nobody else.
- *
- * A replica that has lost its disk keeps its old length until it takes a new one: what it has now is not what it had.
- * One of version 0.1.0 keeps it for good; while that is outside, it is passed over, as that version does.
- *
- * A newcomer cannot join before some node settles, and it sends no documents until then. Its response to the listing
- * therefore suffices for a majority, or the nodes would wait for each other. Without a majority, its documents may be
- * the last copies, so this node needs them. */
-static bool is_open(const cake_store_t *store, cake__scope_t scope)
+/* This is what a node must have from a peer to count that peer. */
+typedef enum {
+    NEEDS_DOCUMENTS,
+    NEEDS_RESPONSE, /* The node needs the documents, or only the response to the listing if the peer is a newcomer. */
+    NEEDS_DISKS,    /* The node also needs the peer's list of replaced disks. */
+} need_t;
+
+/* A replica that has lost its disk keeps its old length until it takes a new one, but it lacks what it had. */
+static bool has_from(const cake__peer_t *peer, cake__scope_t scope, need_t need)
 {
+    bool has_lost = peer->settling.base[scope] == length_in(scope, peer) && !peer->is_joined && !is_newcomer(peer);
+    bool has_responded = is_newcomer(peer) && peer->settling.is_asked && peer->settling.is_listed;
+    if (need == NEEDS_DISKS && !cake__registry_has_disks(peer))
+        return false;
+    return (peer->settling.is_caught_up && !has_lost) || (need != NEEDS_DOCUMENTS && has_responded);
+}
+
+/* This node has what it acknowledged itself, also if it was away for long. So a majority that was off as a whole needs
+ * nobody else. Without the lists of the counted peers, any replica may have replaced a disk.
+ *
+ * A replica of version 0.1.0 keeps the length of a lost disk for good; while that is outside, it is passed over, as
+ * that version does. */
+static cake__transition_t count_replicas(const cake_store_t *store, cake__scope_t scope, need_t need)
+{
+    const cake__settling_t *settling = store->settling;
+    const bool knows_disks = need == NEEDS_DISKS;
     cake__transition_t transition = {0};
-    cake__transition_count(&transition, store->settling->own_base[scope] & ~CAKE__SETTLE_AWAY,
-                           store->settling->own_length, true);
-    cake__transition_t with_newcomers = transition;
+    cake__transition_count(&transition, settling->own_base[scope] & ~CAKE__SETTLE_AWAY,
+                           knows_disks ? settling->own_replaced : UINT32_MAX, settling->own_length, true);
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
         const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        uint32_t base = peer->settling.base[scope], length = length_in(scope, peer);
         bool is_released = !cake__peer_understands(peer, CAKE__FEATURE_SETTLES);
         bool is_passed_over = is_released && cake__peer_is_there(peer) && cake__peer_is_outside(peer);
         if (is_passed_over)
             continue;
-        bool has_lost = base == length && !peer->is_joined && !is_newcomer(peer);
-        bool is_caught_up = peer->settling.is_caught_up && !has_lost;
-        bool has_responded = is_newcomer(peer) && peer->settling.is_asked && peer->settling.is_listed;
-        cake__transition_count(&transition, base, length, is_caught_up);
-        cake__transition_count(&with_newcomers, base, length, is_caught_up || has_responded);
+        cake__transition_count(&transition, peer->settling.base[scope],
+                               knows_disks ? peer->settling.replaced : UINT32_MAX, length_in(scope, peer),
+                               has_from(peer, scope, need));
     }
-    return cake__transition_is_open(&transition) || cake__transition_has_majority(&with_newcomers);
+    return transition;
+}
+
+/* A newcomer cannot join before some node settles, and it sends no documents until then. Its response to the listing
+ * therefore suffices for a majority, or the nodes would wait for each other. Without a majority, its documents may be
+ * the last copies, so this node needs them. */
+static bool is_open(const cake_store_t *store, cake__scope_t scope)
+{
+    const cake__transition_t with_documents = count_replicas(store, scope, NEEDS_DOCUMENTS);
+    const cake__transition_t with_responses = count_replicas(store, scope, NEEDS_RESPONSE);
+    const cake__transition_t with_disks = count_replicas(store, scope, NEEDS_DISKS);
+    return cake__transition_is_open(&with_documents) || cake__transition_has_majority(&with_responses) ||
+           cake__transition_has_majority(&with_disks);
 }
 
 /* Whether this node has caught up with one that is settled in the scope. Version 0.1.0 does not settle: what it says is
@@ -428,14 +452,14 @@ static void note_loss(cake_store_t *store)
         return;
     const uint32_t own_base = settling->own_base[CAKE__EVERYWHERE] & ~CAKE__SETTLE_AWAY;
     uint32_t replicas = own_base % 2;
-    cake__transition_count(&transition, own_base, settling->own_length, true);
+    cake__transition_count(&transition, own_base, 0, settling->own_length, true);
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
         const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
         if (peer->settling.base[CAKE__EVERYWHERE] % 2 == 0)
             continue;
         replicas++;
-        cake__transition_count(&transition, peer->settling.base[CAKE__EVERYWHERE], peer->length, true);
+        cake__transition_count(&transition, peer->settling.base[CAKE__EVERYWHERE], 0, peer->length, true);
     }
     if (transition.changed == 0 || 2 * (transition.changed + transition.dropped) <= replicas)
         return;
@@ -499,6 +523,7 @@ void cake__settle_changed(cake_store_t *store)
     {
         cake__peer_settling_t *settling = &CAKE_CONTAINER_OF(link, cake__peer_t, link)->settling;
         settling->is_asked = settling->is_listed = settling->is_caught_up = false;
+        settling->has_listed_disks = false;
         settling->is_followed = 0;
     }
     cake__join_watch(store);

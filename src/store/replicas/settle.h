@@ -31,6 +31,8 @@ typedef enum cake__scope {
 typedef struct cake__peer_settling {
     uint32_t base[CAKE__SCOPES]; /* its length in the base; 0: it is not in it */
     uint32_t stored;             /* its length as it is on disk */
+    uint32_t replaced;           /* This is the greatest known length of its earlier disks, or 0. */
+    bool has_listed_disks;       /* It has listed the replaced disks since both nodes know this registry. */
     bool is_met;                 /* registries were exchanged since it was last away, or knew others */
     uint32_t doubts;             /* how often it said that it knows others: what it said before may still arrive */
     bool is_asked;               /* for its keyspaces, since both know this registry */
@@ -49,6 +51,7 @@ typedef struct cake__settling {
     cake_deferred_t recount;       /* a replica was forgotten */
     /* own_base with CAKE__SETTLE_AWAY: this node was away for long, and has not settled since. */
     uint32_t own_base[CAKE__SCOPES], own_stored;
+    uint32_t own_replaced;             /* Peers have listed this length for an earlier disk of this node. */
     uint32_t stored_registry;          /* hash of the registry that is on disk */
     uint32_t storing;                  /* entries that are being written */
     uint64_t base_number, base_stored; /* how often the base has changed; up to which change it is on disk */

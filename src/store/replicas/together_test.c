@@ -4,8 +4,9 @@
 
 #include <stdlib.h>
 
-#define SEEDS   60u
-#define LOAD_MS 200
+#define SEEDS      60u
+#define LOSS_SEEDS 8u
+#define LOAD_MS    200
 
 static void ignore_result(const cake_result_t *result, void *arg)
 {
@@ -237,6 +238,139 @@ static void a_new_disk_reports_its_length_only_after_storing_it(void **state)
     cluster_close(&cluster);
 }
 
+/* ---- disks that are added and lost while a replica is down --------------------------------------------------------*/
+
+static void lose_disk(cluster_t *cluster, int id)
+{
+    cluster_crash(cluster, id);
+    cake_storage_close(cluster->members[id].storage);
+    cluster->members[id].storage = NULL;
+}
+
+static void start_and_run(cluster_t *cluster, const char *ids)
+{
+    for (; *ids != '\0'; ids++)
+        cluster_start(cluster, *ids - '0');
+    cake__world_run_for(cluster->world, 5 * SECOND_NS);
+}
+
+/* Node 1 of three is down, and nodes 4 and 5 have not started yet. */
+static void prepare_growth(cluster_t *cluster, uint64_t seed)
+{
+    cluster_open(cluster, 3, seed, NULL);
+    cake__world_run_for(cluster->world, 3 * SECOND_NS);
+    assert_int_equal(put_text(cluster, 1, "k", "old", CAKE_ALL), 0);
+    cluster_crash(cluster, 1);
+    cluster_add(cluster);
+    cluster_add(cluster);
+}
+
+/* Afterwards all nodes are down. Only node 3 has the write, and only nodes 2 and 3 know of the lost disks. */
+static void lose_two_added_disks(cluster_t *cluster, uint64_t seed)
+{
+    prepare_growth(cluster, seed);
+    start_and_run(cluster, "4");
+    start_and_run(cluster, "5");
+    cluster_crash(cluster, 2);
+    assert_int_equal(put_text(cluster, 3, "k", "new", CAKE_QUORUM), 0);
+    cluster_crash(cluster, 3);
+    lose_disk(cluster, 4);
+    lose_disk(cluster, 5);
+}
+
+static void assert_all_wait_for_node_3(cluster_t *cluster)
+{
+    cake__world_run_for(cluster->world, 30 * SECOND_NS);
+    for (int id = 1; id <= cluster->count; id++) {
+        cake_doc_t *doc = NULL;
+        if (id != 3)
+            assert_int_not_equal(
+                cake_store_get_at(cluster->members[id].store, "ks", cake_key_str("k"), CAKE_QUORUM, &doc), 0);
+    }
+    cluster_start(cluster, 3);
+    cluster_wait(cluster, cluster_takes_levels, 60000);
+    for (int id = 1; id <= cluster->count; id++)
+        assert_text(cluster, id, "k", "new");
+    cluster_close(cluster);
+}
+
+static void a_replica_that_missed_two_joins_counts_their_lost_disks(void **state)
+{
+    for (uint64_t seed = 1; seed <= LOSS_SEEDS; seed++) {
+        cluster_t cluster = {0};
+        lose_two_added_disks(&cluster, seed);
+        start_and_run(&cluster, "245");
+        start_and_run(&cluster, "1");
+        assert_all_wait_for_node_3(&cluster);
+    }
+}
+
+/* Nodes 4 and 5 adopt the old base of node 1, and they draw their lengths without knowing those of the lost disks. */
+static void new_disks_that_join_through_such_a_replica_count_the_lost_disks(void **state)
+{
+    for (uint64_t seed = 1; seed <= LOSS_SEEDS; seed++) {
+        cluster_t cluster = {0};
+        lose_two_added_disks(&cluster, seed);
+        start_and_run(&cluster, "145");
+        start_and_run(&cluster, "2");
+        assert_all_wait_for_node_3(&cluster);
+    }
+}
+
+static cake__peer_t *peer_of(const cluster_t *cluster, int id, uint16_t peer_id)
+{
+    return cake__peer_find(cluster->members[id].store, peer_id);
+}
+
+static void a_node_remembers_replaced_disks_after_a_restart(void **state)
+{
+    cluster_t cluster = {0};
+    lose_two_added_disks(&cluster, 1);
+    start_and_run(&cluster, "2");
+    const uint32_t lost_length = peer_of(&cluster, 2, 4)->length;
+    start_and_run(&cluster, "4");
+    cluster_crash(&cluster, 2);
+    cluster_crash(&cluster, 4);
+    start_and_run(&cluster, "2");
+    assert_true(peer_of(&cluster, 2, 4)->length > lost_length);
+    assert_int_equal(peer_of(&cluster, 2, 4)->settling.replaced, lost_length);
+    cluster_close(&cluster);
+}
+
+/* The test puts node 1 into the state of having just learned the configuration from a message without a list. Its peers
+ * already report the same hash, so nothing else causes an exchange. */
+static void a_node_asks_for_replaced_disks_before_it_counts_a_replica(void **state)
+{
+    cluster_t cluster = {0};
+    lose_two_added_disks(&cluster, 1);
+    start_and_run(&cluster, "245");
+    start_and_run(&cluster, "1");
+    cake_store_t *store = cluster.members[1].store;
+    for (uint16_t id = 2; id <= 5; id++) {
+        peer_of(&cluster, 1, id)->settling.replaced = 0;
+        peer_of(&cluster, 1, id)->exchanged_ns = cake__now_ns(store->env); /* This delays the next exchange. */
+    }
+    cake__settle_changed(store);
+    assert_false(cake__settle_try(store));
+    cake__world_run_for(cluster.world, SECOND_NS);
+    assert_false(is_settled(&cluster, 1));
+    assert_int_not_equal(peer_of(&cluster, 1, 4)->settling.replaced, 0);
+    assert_all_wait_for_node_3(&cluster);
+}
+
+/* The same replicas are up as in the tests above, but no disk was lost. */
+static void two_nodes_join_together_while_a_replica_is_down(void **state)
+{
+    for (uint64_t seed = 1; seed <= SEEDS; seed++) {
+        cluster_t cluster = {0};
+        prepare_growth(&cluster, seed);
+        start_and_run(&cluster, "45");
+        assert_true(cluster_takes_levels(&cluster));
+        assert_int_equal(put_text(&cluster, 5, "k", "new", CAKE_QUORUM), 0);
+        cluster_close(&cluster);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -249,6 +383,11 @@ int main(void)
         cmocka_unit_test(a_replica_that_is_still_joining_does_not_delay_a_removal),
         cmocka_unit_test(an_empty_disk_with_the_length_of_a_lost_one_completes_no_majority),
         cmocka_unit_test(a_new_disk_reports_its_length_only_after_storing_it),
+        cmocka_unit_test(a_replica_that_missed_two_joins_counts_their_lost_disks),
+        cmocka_unit_test(new_disks_that_join_through_such_a_replica_count_the_lost_disks),
+        cmocka_unit_test(a_node_remembers_replaced_disks_after_a_restart),
+        cmocka_unit_test(a_node_asks_for_replaced_disks_before_it_counts_a_replica),
+        cmocka_unit_test(two_nodes_join_together_while_a_replica_is_down),
     };
     if (getenv("CAKE_TEST_ONLY") != NULL)
         cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
