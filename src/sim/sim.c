@@ -11,8 +11,8 @@
 #define FORMING_NS            (60 * CAKE__SECOND_NS)
 #define EVENTS_PER_SECOND_MAX UINT64_C(50000) /* of each node */
 
-/* A lowered budget of the event loop makes commands so slow that a crowd, or the repeated attempts of transactions across
- * shards, would overload a healthy node. Those runs therefore have faster hosts. */
+/* A lowered budget of the event loop makes commands so slow that a crowd, or the repeated attempts of transactions
+ * across shards, would overload a healthy node. Those runs therefore have faster hosts. */
 #define SHARDED_SPEEDUP 16u
 
 void *cake__sim_alloc(size_t size)
