@@ -3,6 +3,7 @@
 
 #include "sim/workloads/groups.h"
 #include "sim/workloads/registers.h"
+#include "sim/workloads/scenes.h"
 #include "sim/workloads/store_shards.h"
 
 /* A restarted node joins after 1.1 seconds, and an election ends about 1.5 seconds after a leader has fallen silent. */
@@ -80,6 +81,18 @@ static unsigned tolerated_failures(const cake__trial_t *trial, cake_consistency_
     return level == CAKE_ALL || (level != CAKE_QUORUM && trial->plan.data_centers > 1) ? 0 : others / 2;
 }
 
+/* A node that has lost its disk or was removed does not count until it has caught up, for which it may need any other
+ * node. That state is no fault in itself. */
+static bool is_any_catching_up(const cake__trial_t *trial)
+{
+    CAKE__MEMBERS_FOR_EACH(node, trial)
+    {
+        if (node->state == CAKE__IS_UP && !cake__scene_does_count(node))
+            return true;
+    }
+    return false;
+}
+
 cake__needs_t cake__needs_of_store(const cake__trial_node_t *node, uint64_t sent_ns, uint32_t keyspace, uint32_t key,
                                    cake_consistency_t level)
 {
@@ -91,7 +104,7 @@ cake__needs_t cake__needs_of_store(const cake__trial_node_t *node, uint64_t sent
         needs.essential = replicas_of_shards(&needs, keyspace, key);
     } else if (level != CAKE_NONE) {
         needs.replicas = all_nodes(trial);
-        needs.tolerated = tolerated_failures(trial, level);
+        needs.tolerated = is_any_catching_up(trial) ? 0 : tolerated_failures(trial, level);
     }
     return needs;
 }

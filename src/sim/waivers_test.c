@@ -8,6 +8,7 @@
 
 #include "sim/waivers.h"
 #include "sim/workloads/groups.h"
+#include "store/replicas/settle.h"
 
 #define NODES 5u
 
@@ -16,6 +17,7 @@ typedef struct fixture {
     cake_sim_result_t result;
     cake__trial_node_t nodes[NODES];
     cake_store_t store;
+    cake__settling_t settling;
     struct cake__trial_groups groups;
     cake__observed_group_t group;
 } fixture_t;
@@ -29,7 +31,8 @@ static int set_up(void **state)
     trial->node_count = trial->first_count = NODES;
     trial->plan = (cake__plan_t){.timeout_ms = 1000, .latency_max_ns = CAKE_NS_PER_MS, .data_centers = 1};
     trial->workload.name = "test";
-    fixture->store.is_joined = true;
+    fixture->store.is_joined = fixture->settling.is_settled[CAKE__EVERYWHERE] = true;
+    fixture->store.settling = &fixture->settling;
     for (uint16_t i = 0; i < NODES; i++) {
         fixture->nodes[i] = (cake__trial_node_t){.trial = trial, .id = i + 1, .state = CAKE__IS_UP};
         fixture->nodes[i].host = cake__world_add_host(trial->world);
@@ -85,6 +88,15 @@ static void a_quorum_must_tolerate_the_faults_of_a_minority(void **state)
     assert_true(may_fail(fixture, CAKE_QUORUM));
     assert_false(may_fail(fixture, CAKE_ONE));
     assert_false(may_fail(fixture, CAKE_NONE));
+}
+
+static void a_node_that_catches_up_needs_all_replicas(void **state)
+{
+    fixture_t *fixture = *state;
+    fixture->settling.is_settled[CAKE__EVERYWHERE] = false;
+    assert_false(may_fail(fixture, CAKE_QUORUM));
+    cake__host_pause(host_of(fixture, 2));
+    assert_true(may_fail(fixture, CAKE_QUORUM));
 }
 
 static void a_fault_excuses_nothing_once_the_cluster_has_resumed(void **state)
@@ -149,6 +161,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup_teardown(a_quorum_must_tolerate_the_faults_of_a_minority, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(a_node_that_catches_up_needs_all_replicas, set_up, tear_down),
         cmocka_unit_test_setup_teardown(a_fault_excuses_nothing_once_the_cluster_has_resumed, set_up, tear_down),
         cmocka_unit_test_setup_teardown(an_error_that_names_its_cause_needs_that_cause, set_up, tear_down),
         cmocka_unit_test_setup_teardown(a_clock_that_is_slightly_wrong_excuses_nothing, set_up, tear_down),

@@ -31,6 +31,7 @@ static void make_plan(cake__trial_t *trial, uint32_t kinds)
     bool is_patient = below(trial, 3) == 0;
     trial->plan = (cake__plan_t){
         .kinds = kinds,
+        .crowd = 1,
         .keys = 2 + (uint32_t)below(trial, 4),
         .keyspaces = 1 + (uint32_t)below(trial, 2),
         .lanes = drawn.lanes,
