@@ -24,7 +24,8 @@ static const flag_t flags[] = {
     {"workload", "NAME",
      "Selects what the clients test: store (documents, data types and registers), merging (only data types), "
      "groups (Raft groups), consistent (consistent Redis databases), sharded (sharded databases), sharded-store "
-     "(sharded keyspaces) or operator (operations on the cluster). With groups, consistent and sharded, the defaults "
+     "(sharded keyspaces) or operator (operations on the cluster). With groups, consistent, sharded and operator, the "
+     "defaults "
      "are 30 seconds, the memory backend and no writes to the store. With sharded-store, the default is 30 "
      "seconds. Default: store."},
     {"faults", "LIST",
