@@ -1,6 +1,7 @@
 /* hooks.c passes the events of the documents (documents/hooks.h) to the writes, the watches and the sessions. */
 #include "store/documents/hooks.h"
 
+#include "store/catching_up/pulse.h"
 #include "store/catching_up/want.h"
 #include "store/documents/keyspace.h"
 #include "store/watching/watch.h"
@@ -46,6 +47,8 @@ const cake__document_hooks_t cake__document_hooks = {
     .on_expired = on_expired,
     .delete_collection = cake__wipe_as_of_async,
     .fetch_writes = fetch_writes,
+    .on_declined = cake__want_declined,
+    .send_contexts = cake__pulse_all,
     .on_relisted = cake__watches_wake,
     .on_discarded = cake__wants_free,
     .on_freeing = on_freeing,

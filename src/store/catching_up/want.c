@@ -1,5 +1,6 @@
 #include "store/catching_up/want.h"
 
+#include "store/catching_up/pulse.h"
 #include "store/documents/keyspace.h"
 #include "store/replicas/peers.h"
 #include "store/store.h"
@@ -151,6 +152,20 @@ static bool is_fulfilled(cake__want_t *want)
     return !want->is_forced && cake__context_covers(ours, &want->context);
 }
 
+static void acknowledge_declined(const cake__want_t *want)
+{
+    cake__peer_t *peer = want->has_declined ? cake__peer_find(want->keyspace->store, want->source->node_id) : NULL;
+    if (peer != NULL)
+        cake__pulse_peer(peer);
+}
+
+/* A session with another source may have brought the declined write. */
+static void end_fulfilled(cake__want_t *want)
+{
+    acknowledge_declined(want);
+    free_want(want);
+}
+
 static cake__want_t *find_want(const cake__held_t *keyspace, uint16_t node_id)
 {
     cake__want_t *want = keyspace->wants;
@@ -226,6 +241,13 @@ static cake__want_t *make_want(cake__held_t *keyspace, uint16_t node_id, uint64_
     return want;
 }
 
+static void make_urgent(cake__want_t *want)
+{
+    if (want->state == CAKE__WANT_WAITING && want->failures == 0 && !want->is_deferred)
+        postpone(want, 0);
+    want->is_urgent = true;
+}
+
 int cake__want(cake__held_t *keyspace, uint16_t node_id, const cake__context_t *context, uint64_t delay_ms,
                cake__want_kind_t kind)
 {
@@ -236,13 +258,27 @@ int cake__want(cake__held_t *keyspace, uint16_t node_id, const cake__context_t *
         return CAKE_ENOMEM;
     const bool is_listed = kind == CAKE__WANT_LISTED || kind == CAKE__WANT_FORCED;
     want->is_forced |= kind == CAKE__WANT_FORCED || kind == CAKE__WANT_COPY;
-    if (kind == CAKE__WANT_URGENT && want->state == CAKE__WANT_WAITING && want->failures == 0 && !want->is_deferred)
-        postpone(want, 0);
-    want->is_urgent |= kind == CAKE__WANT_URGENT;
+    if (kind == CAKE__WANT_URGENT || want->has_declined)
+        make_urgent(want);
     want->source->listed_count += is_listed && !want->is_listed;
     want->is_listed |= is_listed;
     int err = is_listed ? cake__context_join(&want->listed, context) : 0;
     return err != 0 ? err : cake__context_join(&want->context, context);
+}
+
+/* A new want is empty, so it ends without a session unless a pulse follows. Without memory, the write arrives late. */
+void cake__want_declined(cake__held_t *keyspace, uint16_t node_id)
+{
+    if (keyspace->is_unlisted || !cake__orswot_is_joined(keyspace->set))
+        return;
+    cake__want_t *want = find_want(keyspace, node_id);
+    if (want == NULL)
+        want = make_want(keyspace, node_id, CAKE__WANT_DELAY_MS);
+    if (want == NULL)
+        return;
+    want->has_declined = true;
+    if (!is_fulfilled(want)) /* The pulse may have arrived before the write. */
+        make_urgent(want);
 }
 
 void cake__drop_wants(cake_store_t *store, uint16_t node_id)
@@ -303,7 +339,7 @@ static void release_held(cake__held_t *keyspace)
     for (cake__want_t *want = keyspace->wants, *next; want != NULL; want = next) {
         next = want->next;
         if (is_fulfilled(want)) {
-            free_want(want);
+            end_fulfilled(want);
         } else if (want->state == CAKE__WANT_HELD) {
             take_out(want);
             set_state(want, CAKE__WANT_READY);
@@ -335,6 +371,8 @@ uint32_t cake__want_pulled(cake__held_t *keyspace, cake__want_source_t *source, 
         want->is_deferred = end == CAKE__PULL_BUSY;
         want->failures = failures = end == CAKE__PULL_FAILED ? want->failures + 1 : 0;
         postpone(want, end == CAKE__PULL_BUSY ? BUSY_MS * CAKE_NS_PER_MS : backoff_ns(failures));
+        if (end == CAKE__PULL_FINISHED && !is_fulfilled(want)) /* Later writes must not delay the acknowledgment. */
+            acknowledge_declined(want);
     }
     source->is_failing = failures >= FAILURES_MAX;
     release_held(keyspace);
@@ -410,7 +448,7 @@ static void start_next(cake_store_t *store, cake__want_source_t *source)
     if (keyspace->pull != NULL)
         return;
     if (is_fulfilled(want))
-        free_want(want);
+        end_fulfilled(want);
     else if (peer == NULL || !cake__peer_is_there(peer))
         give_up(want); /* when the peer comes back, its pulse leads to a new want */
     else if (keyspace->sweeps_ended < keyspace->sweeps_first || comes_from_others(want) || has_better(want))

@@ -55,8 +55,9 @@ typedef struct cake__want {
     cake__context_t listed;  /* what it had when it was asked for all that it has; empty unless is_listed */
     bool is_forced;          /* run a session even if the context is covered */
     bool is_listed;          /* some of what it had then is not here; writes that have come since are no part of that */
-    bool is_urgent;          /* A read waits for this want (CAKE__WANT_URGENT). */
+    bool is_urgent;          /* A read (CAKE__WANT_URGENT) or a declined write waits for this want. */
     bool is_deferred;        /* The source was busy at the last pull, so not even a read shortens the pause. */
+    bool has_declined;       /* A write of the source may be waiting for this want (cake__want_declined). */
 } cake__want_t;
 
 /* Of a store. A storage that refuses what comes (a full disk) refuses it in all keyspaces: then one pull at a time
@@ -112,6 +113,14 @@ typedef enum cake__want_kind {
 /* Catches up with a peer by a session, unless our context covers its context after delay_ms. */
 int cake__want(cake__held_t *keyspace, uint16_t node_id, const cake__context_t *context, uint64_t delay_ms,
                cake__want_kind_t kind);
+/* Prepares a prompt session, because this node has declined a write of the peer (sending/receive.c). The write may be
+ * waiting for its level, and two periodic pulses with the usual delay between them would outlast its timeout.
+ *
+ *   1. The peer sends a pulse as soon as it has both the refusal and the write on its disk. Until then, a session would
+ *      not bring the write, and the peer's disk may still reject it.
+ *   2. That pulse starts the session immediately.
+ *   3. This node sends a pulse after the session, and the context in that pulse acknowledges the write. */
+void cake__want_declined(cake__held_t *keyspace, uint16_t node_id);
 void cake__want_tick(void *store);
 void cake__drop_wants(cake_store_t *store, uint16_t node_id);
 bool cake__has_wants(const cake_store_t *store, uint16_t node_id); /* also a pull under way */

@@ -22,6 +22,10 @@ typedef struct cake__document_hooks {
                              cake_done_fn fn, void *arg);
     /* A read waits for these writes of a peer. Works like cake__want with CAKE__WANT_URGENT. */
     int (*fetch_writes)(cake__held_t *keyspace, uint16_t node_id, const cake__context_t *context);
+    /* This node has declined a peer's write, which only a session may bring. Works like cake__want_declined. */
+    void (*on_declined)(cake__held_t *keyspace, uint16_t node_id);
+    /* A peer has declined a committed write that waits for its level. Works like cake__pulse_all. */
+    void (*send_contexts)(cake_store_t *store);
     /* A hidden keyspace has become an ordinary one again. */
     void (*on_relisted)(cake__held_t *keyspace);
     void (*on_discarded)(cake__held_t *keyspace);

@@ -11,6 +11,7 @@
 
 #include "rpc/stall.h"
 #include "store/common/router.h"
+#include "store/documents/hooks.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/purge.h"
 #include "store/documents/task.h"
@@ -242,6 +243,16 @@ static void free_flight(flight_t *flight)
     cake__free(flight->store->alloc, flight);
 }
 
+/* The peer will fetch the write in a session when it sees the write in this node's context (cake__want_declined). */
+static void note_declined(cake__write_call_t *write)
+{
+    if (write->task.keyspace->is_unlisted)
+        return;
+    write->was_declined = true;
+    if (write->phase == CAKE__WRITE_WAITING)
+        write->store->hooks->send_contexts(write->store);
+}
+
 /* A peer that could not be reached gets again what calls still wait for: its connection may only have begun before the
  * line was mended. The channel waits between attempts. */
 static void settle(flight_t *flight, const uint8_t *bitmap, bool is_reached)
@@ -253,6 +264,8 @@ static void settle(flight_t *flight, const uint8_t *bitmap, bool is_reached)
             note_missed(flight->peer, flight->units[i]);
         if (is_acked && flight->peer != NULL && flight->store->witness != NULL)
             flight->store->witness->on_delivered(flight->store->witness->arg, flight->peer, flight->units[i]);
+        if (write != NULL && bitmap != NULL && !is_acked)
+            note_declined(write);
         if (write != NULL && is_acked)
             cake__write_acked(write, flight->node_id);
         else if (write != NULL)

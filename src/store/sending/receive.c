@@ -10,6 +10,7 @@
 #include "crdt/set.h"
 #include "store/catching_up/reissues.h"
 #include "store/common/router.h"
+#include "store/documents/hooks.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"
 #include "store/documents/lease.h"
@@ -124,6 +125,8 @@ static void finish_unit(cake__task_t *task, int err)
     size_t index = (size_t)(unit - incoming->units);
     if (err == 0 && unit->is_known)
         incoming->bitmap[index / 8] |= (uint8_t)(1u << (index % 8));
+    else if (err == 0 && !cake__store_is_stopping(incoming->store))
+        incoming->store->hooks->on_declined(task->keyspace, incoming->origin.context.node_id);
     incoming->store->stats.writes_received += err == 0 ? unit->count : 0;
     incoming->taken += err == 0;
     incoming->err = err != 0 ? err : incoming->err;

@@ -7,6 +7,7 @@
 #include "hlc/classes.h"
 #include "store/common/router.h"
 #include "store/documents/expiry.h"
+#include "store/documents/hooks.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"
 #include "store/documents/lease.h"
@@ -480,6 +481,8 @@ static void finish_write(cake__task_t *task, int err)
         return;
     }
     store->env->ops->timer_arm(store->env, &write->timer, write->deadline_ns);
+    if (write->was_declined) /* The write was sent ahead, and only now is it in this node's context. */
+        store->hooks->send_contexts(store);
     if (write->committed != NULL)
         write->committed(write->arg);
     else if (store->witness != NULL)

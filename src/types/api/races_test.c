@@ -106,6 +106,99 @@ static void a_new_ttl_in_format_1_does_not_revive_expired_members(void **state)
     cluster_close(&cluster);
 }
 
+/* The clock of node 2 is five seconds behind. The function returns when the set has expired on the other nodes, but not
+ * on node 2, and a write of node 1 has pushed the timestamps of node 2 far beyond the expiry time. */
+static cake_types_t *expire_on_all_but_node_2(cluster_t *cluster)
+{
+    cake_types_t *types = open_types(cluster, 1);
+    cake__host_jump_clock(cluster->members[2].host, -5000);
+    pass_ms(cluster, 15000); /* The nodes learn of the offset. */
+    assert_int_equal(cake_set_add(types, KEY, OLD, CAKE_ALL), 0);
+    assert_int_equal(cake_types_expire(types, CAKE_SET, KEY, TTL_MS, CAKE_ALL), 0);
+    pass_ms(cluster, TTL_MS + 2000);
+    assert_int_equal(cake_set_has(types, KEY, OLD), CAKE_ENOTFOUND);
+    assert_int_equal(cake_set_add(types, OLD, OLD, CAKE_ALL), 0);
+    return open_types(cluster, 2);
+}
+
+/* The other nodes decline the writes of node 2 below, and fetch them in a session. This much simulated time suffices
+ * for a few round trips, but not for the usual delay of a session. */
+#define PROMPT_NS (CAKE__WANT_DELAY_MS / 2 * CAKE_NS_PER_MS)
+
+static void a_slow_clock_creates_an_emptied_key_again_promptly(void **state)
+{
+    cluster_t cluster = {0};
+    cluster_open(&cluster, 3, 1, NULL);
+    cake_types_t *slow = expire_on_all_but_node_2(&cluster);
+    assert_int_equal(cake_set_del(slow, KEY, OLD, CAKE_ALL), 0);
+    const uint64_t began_ns = cake__world_now_ns(cluster.world);
+    assert_int_equal(cake_set_add(slow, KEY, NEW, CAKE_ALL), 0);
+    assert_in_range(cake__world_now_ns(cluster.world) - began_ns, 0, PROMPT_NS);
+    assert_int_equal(cake_set_has(open_types(&cluster, 3), KEY, NEW), 0);
+    cluster_close(&cluster);
+}
+
+static void change_ttl_with_slow_clock(cluster_t *cluster, uint64_t ttl_ms)
+{
+    cake_types_t *slow = expire_on_all_but_node_2(cluster);
+    const uint64_t began_ns = cake__world_now_ns(cluster->world);
+    assert_int_equal(cake_types_expire(slow, CAKE_SET, KEY, ttl_ms, CAKE_ALL), 0);
+    assert_in_range(cake__world_now_ns(cluster->world) - began_ns, 0, PROMPT_NS);
+    assert_int_equal(cake_set_has(open_types(cluster, 1), KEY, OLD), 0);
+    cluster_close(cluster);
+}
+
+static void a_slow_clock_removes_a_ttl_promptly(void **state)
+{
+    cluster_t cluster = {0};
+    cluster_open(&cluster, 3, 1, NULL);
+    change_ttl_with_slow_clock(&cluster, 0);
+}
+
+static void a_slow_clock_extends_a_ttl_in_format_1_promptly(void **state)
+{
+    cluster_t cluster = {0};
+    cluster_open(&cluster, 1, 1, NULL);
+    start_node_2_without_format_2(&cluster);
+    change_ttl_with_slow_clock(&cluster, 10 * TTL_MS);
+}
+
+/* Nodes 1 and 3 have purged the expired document, so the TTL change is below their purge horizon. If the writer's disk
+ * is slow, their refusals arrive before the commit. */
+static void extend_purged_document(uint64_t disk_ms)
+{
+    cluster_t cluster = {0};
+    const cake_write_options_t all = {.size = sizeof all, .level = CAKE_ALL};
+    cake__held_t *keyspace;
+    refusing_t on_lane;
+    cluster_open(&cluster, 3, 1, NULL);
+    cluster_crash(&cluster, 2); /* Only a storage with its own thread sends writes before their commit. */
+    refuse_documents(cluster.members[2].storage, &on_lane, 0);
+    on_lane.ops.flags &= ~(uint32_t)CAKE_STORAGE_INLINE;
+    cluster_start(&cluster, 2);
+    cake_store_t *fast = cluster.members[1].store, *slow = cluster.members[2].store;
+    cake__host_jump_clock(cluster.members[2].host, -30000);
+    pass_ms(&cluster, 15000);
+    assert_int_equal(put_text(&cluster, 1, "key", "value", CAKE_ALL), 0);
+    assert_int_equal(cake_store_expire(fast, "ks", KEY, 1000, &all, NULL), 0);
+    pass_ms(&cluster, 20000);
+    assert_int_equal(cake__keyspace_find(fast, cake__slice_str("ks"), false, &keyspace), 0);
+    assert_int_equal(cake_orswot_live(keyspace->set) + cake_orswot_tombstones(keyspace->set), 0);
+    assert_int_equal(put_text(&cluster, 2, "other", "value", CAKE_ALL), 0); /* This stores the clock's bound. */
+    cake__host_slow_disk(cluster.members[2].host, disk_ms * CAKE_NS_PER_MS);
+    const uint64_t began_ns = cake__world_now_ns(cluster.world);
+    assert_int_equal(cake_store_expire(slow, "ks", KEY, 0, &all, NULL), 0);
+    assert_in_range(cake__world_now_ns(cluster.world) - began_ns, 0, PROMPT_NS);
+    assert_text(&cluster, 1, "key", "value");
+    cluster_close(&cluster);
+}
+
+static void a_slow_clock_extends_a_purged_document_promptly(void **state)
+{
+    extend_purged_document(0);
+    extend_purged_document(30);
+}
+
 /* ---- Compaction -------------------------------------------------------------------------------------------------- */
 
 /* Nodes 1 and 2 delete a counter while nodes 3 and 4 increment it. Both resets have seen node 3, but only the reset of
@@ -158,6 +251,10 @@ int main(void)
         cmocka_unit_test(a_map_keeps_its_ttl_when_a_field_is_deleted),
         cmocka_unit_test(an_increment_that_races_with_a_delete_keeps_the_ttl),
         cmocka_unit_test(a_new_ttl_in_format_1_does_not_revive_expired_members),
+        cmocka_unit_test(a_slow_clock_creates_an_emptied_key_again_promptly),
+        cmocka_unit_test(a_slow_clock_removes_a_ttl_promptly),
+        cmocka_unit_test(a_slow_clock_extends_a_ttl_in_format_1_promptly),
+        cmocka_unit_test(a_slow_clock_extends_a_purged_document_promptly),
         cmocka_unit_test(a_reset_replaces_only_the_resets_of_higher_runs),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
