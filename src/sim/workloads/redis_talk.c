@@ -206,7 +206,10 @@ static void dial(void *arg)
     cake__talk_t *talk = arg;
     cake_addr_t addr;
     cake__host_addr(talk->node->host, CAKE__REDIS_PORT, &addr);
-    if (env_of(talk)->ops->connect(env_of(talk), &addr, &handlers, talk, &talk->stream) != 0)
+    int err = CAKE_ENOMEM;
+    while (err == CAKE_ENOMEM) /* Allocations also fail on the client's host, which says nothing about the cluster. */
+        err = env_of(talk)->ops->connect(env_of(talk), &addr, &handlers, talk, &talk->stream);
+    if (err != 0)
         on_closed(talk);
 }
 
