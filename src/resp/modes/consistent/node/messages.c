@@ -19,8 +19,11 @@ static void queue_messages(cake__consistent_t *consistent, cake_slice_t messages
     consistent->has_lost_messages |= is_full || consistent->messages.err != 0;
 }
 
+/* An undated message may belong to a slot that had left the shard before the subscription, and would then follow newer
+ * messages of that slot. The message may also be new, so the node must not drop it without a disconnection. */
 void cake__messages_note(cake__shard_t *shard, cake_slice_t messages)
 {
+    shard->consistent->has_lost_messages |= shard->noted <= shard->undated_until;
     if (shard->delayed.len == 0) {
         queue_messages(shard->consistent, messages);
         return;

@@ -105,7 +105,7 @@ void cake__notices_reset(cake__executor_t *executor)
 {
     cake__shard_t *shard = cake__shard_of(executor);
     cake__consistent_t *consistent = shard->consistent;
-    shard->noted = shard->passed = shard->subscribed_at = consistent->epoch = 0;
+    shard->noted = shard->passed = shard->subscribed_at = shard->undated_until = consistent->epoch = 0;
     consistent->has_replaced_keys = consistent->has_lost_messages = consistent->has_notices = true;
     cake__resp_context_request_step(consistent->context);
 }

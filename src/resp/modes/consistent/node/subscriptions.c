@@ -25,12 +25,18 @@ static void begin_body(cake__consistent_t *consistent, cake__buf_t *body)
 
 static void on_reported(int err, cake_slice_t bytes, void *arg)
 {
-    cake__consistent_t *consistent = arg;
+    cake__shard_t *shard = arg;
+    cake__consistent_t *consistent = shard->consistent;
     cake__item_result_t result;
-    if (err == 0 && cake__item_result_decode(bytes, &result) && result.replies.len > 0)
-        return;
-    consistent->epoch = 0;
-    consistent->renewal_ns = cake__deadline_ns(consistent->store->env, RETRY_MS);
+    const bool is_early = shard->early_reports > 0;
+    shard->early_reports -= is_early;
+    shard->subscription_reports--;
+    if (err != 0 || !cake__item_result_decode(bytes, &result) || result.replies.len == 0) {
+        consistent->epoch = 0;
+        consistent->renewal_ns = cake__deadline_ns(consistent->store->env, RETRY_MS);
+    } else if (!is_early) {
+        shard->undated_until = cake__min_u64(shard->undated_until, result.number);
+    }
 }
 
 static void send_report(cake__consistent_t *consistent, const cake__topic_t *topic)
@@ -41,14 +47,14 @@ static void send_report(cake__consistent_t *consistent, const cake__topic_t *top
         put_topic(&body, topic->kind, topic->name, topic->count);
     const cake__item_t item = {CAKE__ITEM_SUBSCRIPTIONS, .body = cake__buf_slice(&body)};
     consistent->renewal_ns = cake__deadline_ns(consistent->store->env, CAKE__SUBSCRIBERS_RENEWAL_MS);
-    if (body.err != 0 || cake__consistent_submit(consistent, &item, on_reported, consistent) != 0)
-        on_reported(CAKE_ENOMEM, cake__slice(NULL, 0), consistent);
     /* A script or a transaction may publish on any shard. A shard that has no leader now gets a new epoch later. */
     CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
     {
-        if (shard->number != CAKE__HOME && body.err == 0 && cake__shard_is_ready(shard) &&
-            cake__shard_submit(shard, &item, on_reported, consistent) != 0)
-            on_reported(CAKE_ENOMEM, cake__slice(NULL, 0), consistent);
+        if (shard->number != CAKE__HOME && !cake__shard_is_ready(shard))
+            continue;
+        shard->subscription_reports++;
+        if (body.err != 0 || cake__shard_submit(shard, &item, on_reported, shard) != 0)
+            on_reported(CAKE_ENOMEM, cake__slice(NULL, 0), shard);
     }
     cake__buf_free(&body);
 }

@@ -637,11 +637,20 @@ bool cake__route_is_overtaken(const cake__routing_t *route)
 
 void cake__route_listen(const cake__routing_t *route, bool is_first_subscription)
 {
+    CAKE__SHARDS_FOR_EACH(shard, &route->consistent->sharding)
+    {
+        if (is_first_subscription) {
+            shard->undated_until = UINT64_MAX;
+            shard->early_reports = shard->subscription_reports;
+        }
+    }
     CAKE__PARTS_FOR_EACH(part, route)
     {
         cake__shard_t *shard = cake__shards_find(route->consistent, part->shard);
-        if (shard != NULL && is_first_subscription)
+        if (shard != NULL && is_first_subscription && part->has_replied) {
             shard->subscribed_at = cake__max_u64(shard->subscribed_at, part->first_number);
+            shard->undated_until = 0;
+        }
         if (shard != NULL && shard->number != CAKE__HOME)
             cake__executor_listen_now(&shard->executor);
     }

@@ -58,7 +58,8 @@ typedef struct cake__failed_reply {
 bool cake__route_is_applied(const cake__routing_t *route);
 /* Returns whether this node may already have reported changes that the result does not include. */
 bool cake__route_is_overtaken(const cake__routing_t *route);
-/* Asks the route's shards for their effects. With is_first_subscription, earlier messages are of no interest. */
+/* Asks the route's shards for their effects. With is_first_subscription, earlier messages are of no interest, and the
+ * next messages of a shard that has not replied are undated (shards.h). */
 void cake__route_listen(const cake__routing_t *route, bool is_first_subscription);
 
 /* Commits a transaction on the shards in `others`, and then deletes its commit record on the shard `decider`. The

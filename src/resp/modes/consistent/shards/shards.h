@@ -106,6 +106,12 @@ typedef struct cake__shard {
     uint64_t subscribed_at; /* The messages up to this number are older than all subscriptions of this node. */
     cake__buf_t delayed;    /* These messages follow the effects with the number delayed_from, and wait (messages.c). */
     uint64_t delayed_from;
+    /* The shard has not responded to the first subscription of this node, so its messages up to this number may be
+     * older or newer than that subscription. The number is UINT64_MAX until the shard responds to a later report. */
+    uint64_t undated_until;
+    unsigned subscription_reports; /* This many reports are in flight. Detaching the shard ends them. */
+    unsigned early_reports;        /* This many of those reports are older than the first subscription. */
+
     uint64_t snapshot_request; /* The home group's latest BGSAVE has stored this value (saving.c). */
     uint64_t snapshot_number;  /* The local replica owes a snapshot with the effects up to this number. */
     bool owes_snapshot;        /* That snapshot was neither stored nor failing at the latest tick. */

@@ -209,6 +209,49 @@ static void only_the_subscribers_of_channels_need_the_home_group(void **state)
     close_split(&split);
 }
 
+static void publish_on(client_t *publisher, const char *key, const char *text)
+{
+    char line[128];
+    (void)snprintf(line, sizeof line, "EVAL \"redis.call('SET',KEYS[1],1) redis.call('PUBLISH','news','%s')\" 1 %s",
+                   text, key);
+    assert_answer(publisher, line, "$-1\r\n");
+}
+
+/* The first subscriber of the near node arrives while that node cannot reach the far shard. */
+static client_t *subscribe_during_split(split_t *split, const char *old_message)
+{
+    open_shards(split);
+    (void)subscribe_to(split, split->far, "news");
+    (void)block_on(split, split->near, split->near_key); /* The node therefore asks for the effects that it misses. */
+    cut_sides(split, true);
+    wait_ms(&split->site.test, 5000);
+    if (old_message != NULL)
+        publish_on(connect_to(split, split->far), split->far_key, old_message);
+    client_t *subscriber = subscribe_to(split, split->near, "news");
+    cake__buf_clear(&subscriber->in);
+    cut_sides(split, false);
+    wait_ms(&split->site.test, 5000);
+    return subscriber;
+}
+
+static void a_shard_that_missed_a_subscription_delivers_no_older_message(void **state)
+{
+    split_t split = {0};
+    const client_t *subscriber = subscribe_during_split(&split, "old");
+    assert_int_equal(subscriber->in.len, 0);
+    assert_true(subscriber->is_closed);
+    close_split(&split);
+}
+
+static void a_shard_that_missed_a_subscription_delivers_new_messages(void **state)
+{
+    split_t split = {0};
+    client_t *subscriber = subscribe_during_split(&split, NULL);
+    publish_on(connect_to(&split, split.far), split.far_key, "new");
+    assert_heard(subscriber, "*3\r\n$7\r\nmessage\r\n$4\r\nnews\r\n$3\r\nnew\r\n");
+    close_split(&split);
+}
+
 static void count_home_lines(void *counts, cake_log_level_t level, const char *message)
 {
     ((unsigned *)counts)[level == CAKE_LOG_WARN] += strstr(message, "shard 0 of the Redis databases") != NULL;
@@ -269,6 +312,8 @@ int main(void)
         cmocka_unit_test(a_node_that_restarts_without_the_home_group_becomes_ready),
         cmocka_unit_test(only_the_clients_of_a_silent_shard_are_disconnected),
         cmocka_unit_test(only_the_subscribers_of_channels_need_the_home_group),
+        cmocka_unit_test(a_shard_that_missed_a_subscription_delivers_no_older_message),
+        cmocka_unit_test(a_shard_that_missed_a_subscription_delivers_new_messages),
         cmocka_unit_test(the_silence_of_an_empty_home_group_is_logged_once),
         cmocka_unit_test(ping_fails_only_on_a_database_without_a_reachable_key),
         cmocka_unit_test(cluster_info_counts_the_slots_of_silent_shards),
