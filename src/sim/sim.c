@@ -2,6 +2,7 @@
 #include "base/slot.h"
 #include "sim/workloads/groups.h"
 #include "sim/workloads/scenes.h"
+#include "sim/workloads/sharded.h"
 #include "sim/workloads/store_shards.h"
 #include "store/documents/keyspace.h"
 
@@ -68,8 +69,12 @@ static bool is_failed(void *arg)
     if (second != trial->second) {
         trial->second = second;
         trial->second_events = events;
+        trial->has_polling_storm = false;
     }
-    if (events - trial->second_events > EVENTS_PER_SECOND_MAX * trial->node_count)
+    const uint64_t limit = EVENTS_PER_SECOND_MAX * trial->node_count;
+    if (events - trial->second_events > limit && !trial->has_polling_storm)
+        trial->has_polling_storm = cake__waive_polling_storm(trial);
+    if (events - trial->second_events > (trial->has_polling_storm ? 2 * limit : limit))
         cake__violation(trial, "resources", "event storm: %llu events in one second",
                         (unsigned long long)(events - trial->second_events));
     return cake__has_failed(trial);

@@ -4,11 +4,13 @@
 
 #include "group/replica.h"
 #include "resp/modes/consistent/leader/runner.h"
+#include "resp/modes/consistent/routing/route_parts.h"
 #include "store/frontend.h"
 
 #include <stdio.h>
 
-#define TOLERANCE_PARTS 25u /* A shard of a database with large buckets may be 4% away from its share. */
+#define TOLERANCE_PARTS 25u   /* A shard of a database with large buckets may be 4% away from its share. */
+#define STORM_POLLS     2000u /* A poll causes about ten events, so these polls are a tenth of a storm on four nodes. */
 
 const cake__object_t *cake__find_in_shards(const cake__consistent_run_t *run, unsigned db, cake_slice_t key)
 {
@@ -41,6 +43,23 @@ void cake__trace_envelope(const cake__shard_t *shard, const cake__execution_t *e
                   : refusal < CAKE_COUNT_OF(refusals) ? refusals[refusal]
                                                       : "refused",
                   invocation->verdict.flag ? ", true" : "");
+}
+
+/* A shard has no queue, so a request that finds a key locked retries after a random delay of a few milliseconds. */
+bool cake__waive_polling_storm(const cake__trial_t *trial)
+{
+    if (!cake__has_sharded_workload(trial))
+        return false;
+    const cake__consistent_run_t *run = trial->run;
+    uint64_t polls = 0;
+    CAKE__MEMBERS_FOR_EACH(node, trial)
+    {
+        if (node->state != CAKE__IS_UP || run->ports[node->id - 1] == NULL)
+            continue;
+        CAKE_LIST_FOR_EACH(link, &run->ports[node->id - 1]->consistent.sharding.routes)
+        polls += CAKE_CONTAINER_OF(link, cake__routing_t, link)->waits;
+    }
+    return cake__waive(trial, "known-polling-of-locks", polls >= STORM_POLLS);
 }
 
 /* ---- Owners ------------------------------------------------------------------------------------------------------ */
