@@ -115,6 +115,74 @@ static void the_first_calls_of_a_single_node_succeed_in_order(void **state)
     cluster_close(&cluster);
 }
 
+static bool have_all_heard_four(void *arg)
+{
+    const cluster_t *cluster = arg;
+    for (int id = 1; id <= 3; id++) {
+        const cake__peer_t *peer = cake__peer_find(cluster->members[id].store, 4);
+        if (peer == NULL || !peer->is_member)
+            return false;
+    }
+    return true;
+}
+
+static void a_new_cluster_forms_after_the_removal_of_a_member_that_never_joined(void **state)
+{
+    for (uint64_t seed = 1; seed <= 12; seed++) {
+        cluster_t cluster;
+        cake_readiness_t readiness = CAKE_READINESS_INIT;
+        cluster_make_new(&cluster, 4, seed);
+        cluster.members[1].is_released = seed > 6; /* Nodes do not ask that version for its replaced disks. */
+        for (int id = 1; id <= 4; id++)
+            cluster_start(&cluster, id);
+        cluster_wait(&cluster, have_all_heard_four, 5000);
+        cake_store_t *store = cluster.members[1 + seed % 3].store;
+        assert_int_equal(cake_store_forget(store, 4), CAKE_EBUSY);
+        cluster_crash(&cluster, 4);
+        cake__world_run_for(cluster.world, 60 * SECOND_NS);
+        assert_int_equal(put_text(&cluster, 1, "k", "v", CAKE_QUORUM), CAKE_ENOTENOUGHNODES);
+        assert_int_equal(cake_store_readiness(store, &readiness), 0);
+        assert_non_null(strstr(readiness.why, "waiting for node 4"));
+        assert_int_equal(cake_store_forget(store, 4), 0);
+        cluster_wait(&cluster, cluster_takes_levels, 30000);
+        for (int id = 1; id <= 3; id++)
+            assert_true(cake__peer_is_forgotten(cake__peer_find(cluster.members[id].store, 4)));
+        assert_int_equal(put_text(&cluster, 1, "k", "v", CAKE_ALL), 0);
+        cluster_start(&cluster, 4);
+        cluster_wait(&cluster, cluster_has_joined, 20000);
+        assert_text(&cluster, 4, "k", "v");
+        cluster_close(&cluster);
+    }
+}
+
+/* Node 4 never opens a store. */
+static void a_member_that_never_joined_is_not_removed_while_a_replica_is_down(void **state)
+{
+    cluster_t cluster = {0};
+    const char *seeds[] = {"10.0.0.1:7000"};
+    cluster_open(&cluster, 3, 1, NULL);
+    cluster_wait(&cluster, cluster_takes_levels, 30000);
+    cluster_add(&cluster);
+    cake_node_config_t config = CAKE_NODE_CONFIG_INIT;
+    config.env = cake__host_env(cluster.members[4].host);
+    config.node_id = 4;
+    config.listen_addr = "10.0.0.4:7000";
+    config.seeds = seeds;
+    config.seed_count = 1;
+    assert_int_equal(cake_node_start(&config, &cluster.members[4].node), 0);
+    cluster_wait(&cluster, have_all_heard_four, 5000);
+    cluster_crash(&cluster, 3);
+    cluster_crash(&cluster, 4);
+    cake__world_run_for(cluster.world, 60 * SECOND_NS);
+    assert_int_equal(cake_store_forget(cluster.members[1].store, 4), CAKE_ENOTFOUND);
+    assert_int_equal(put_text(&cluster, 1, "k", "v", CAKE_QUORUM), 0);
+    cluster_start(&cluster, 3);
+    cake__world_run_for(cluster.world, 10 * SECOND_NS);
+    assert_int_equal(cake_store_forget(cluster.members[1].store, 4), 0);
+    assert_int_equal(put_text(&cluster, 1, "k", "v", CAKE_ALL), 0);
+    cluster_close(&cluster);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -122,6 +190,8 @@ int main(void)
         cmocka_unit_test(an_empty_node_without_seeds_reads_from_the_survivors),
         cmocka_unit_test(an_empty_node_without_seeds_writes_to_the_survivors),
         cmocka_unit_test(the_first_calls_of_a_single_node_succeed_in_order),
+        cmocka_unit_test(a_new_cluster_forms_after_the_removal_of_a_member_that_never_joined),
+        cmocka_unit_test(a_member_that_never_joined_is_not_removed_while_a_replica_is_down),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -328,12 +328,12 @@ static bool is_gone(const cake__peer_t *peer)
     return had_no_store || cake__peer_is_forgotten(peer) || cake__peer_is_silent(peer);
 }
 
-static const cake__peer_t *find_missing_replica(const cake_store_t *store)
+static const cake__peer_t *find_missing_peer(const cake_store_t *store, bool includes_members)
 {
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
         const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        if (peer->is_replica && !is_gone(peer) && !cake__peer_is_there(peer))
+        if ((peer->is_replica || (includes_members && peer->is_member)) && !is_gone(peer) && !cake__peer_is_there(peer))
             return peer;
     }
     return NULL;
@@ -367,7 +367,7 @@ static bool are_peers_new(const cake_store_t *store)
 
 static cake__bootstrap_status_t poll_bootstrap(const cake_store_t *store)
 {
-    const cake__peer_t *missing = find_missing_replica(store);
+    const cake__peer_t *missing = find_missing_peer(store, true);
     cake__bootstrap_view_t view = {.down_id = missing == NULL ? 0 : missing->node_id,
                                    .empty_count = 1,
                                    .quiet_ms = CAKE__BOOTSTRAP_QUIET_MS,
@@ -507,7 +507,7 @@ void cake__join_start(cake_store_t *store)
     if (store->is_joined)
         cake__registry_join(store);
     const bool is_single = starts_immediately(store);
-    if (store->is_joined && store->is_alone && is_single && find_missing_replica(store) == NULL)
+    if (store->is_joined && store->is_alone && is_single && find_missing_peer(store, false) == NULL)
         end_alone(store); /* it has no seeds, and misses no replica: it is the cluster */
     if (!store->is_joined && is_single) {
         store->joining->is_listening = true;

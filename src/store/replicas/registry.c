@@ -672,6 +672,33 @@ void cake__registry_heard(cake__peer_t *peer, const cake__hail_t *hail)
 
 /* ---- forgetting ---------------------------------------------------------------------------------------------------*/
 
+/* A member that went down before it joined has no entry, but it blocks a bootstrap. Its removal counts like that of a
+ * replica (majority.h), so it could cost an existing cluster its quorum while a replica is down. */
+static bool may_remove_unjoined(const cake__peer_t *member)
+{
+    bool has_cluster = !cake__join_is_outside(member->store), is_replica_down = false;
+    CAKE_LIST_FOR_EACH(link, &member->store->peers->all)
+    {
+        const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
+        has_cluster |= peer->is_joined && !peer->is_alone;
+        is_replica_down |= peer->is_replica && !cake__peer_is_there(peer);
+    }
+    return member->length == 0 && member->is_member && !(has_cluster && is_replica_down);
+}
+
+/* The entry loses against any disk that the member has registered elsewhere. It does not change the hash, so this node
+ * has to exchange registries with every peer again. */
+static registration_t *remove_unjoined(cake__peer_t *member)
+{
+    CAKE_LIST_FOR_EACH(link, &member->store->peers->all)
+    {
+        cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
+        peer->settling.is_met = false;
+        peer->settling.doubts++;
+    }
+    return set_length(member, 2);
+}
+
 /* The other nodes learn this in the same way as that a node has joined. */
 static int forget(void *arg)
 {
@@ -680,14 +707,16 @@ static int forget(void *arg)
     cake__peer_t *peer = cake__peer_find(store, request->node_id);
     bool is_there = peer != NULL && cake__peer_is_there(peer);
     bool is_unstored = peer != NULL && !peer->is_replica && peer->settling.stored != peer->length;
-    if (peer == NULL || (!peer->is_replica && !is_there && !is_unstored))
+    if (peer == NULL || (!peer->is_replica && !is_there && !is_unstored && !may_remove_unjoined(peer)))
         return CAKE_ENOTFOUND;
     if (is_there)
         return CAKE_EBUSY;
     if (peer->is_replica && !request->may_lose_shards && peer->store->router->has_last_copy(peer))
         return CAKE_ECONFLICT;
-    request->registration =
-        peer->is_replica ? set_length(peer, peer->length + 1) : store_entry(store, peer->node_id, peer);
+    if (peer->is_replica)
+        request->registration = set_length(peer, peer->length + 1);
+    else
+        request->registration = peer->length == 0 ? remove_unjoined(peer) : store_entry(store, peer->node_id, peer);
     store->env->ops->defer(store->env,
                            &store->settling->recount); /* not now: this may be called in the callback of a write */
     cake__pulse_all(store);
