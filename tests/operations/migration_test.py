@@ -667,6 +667,47 @@ def test_a_migration_follows_every_primary_of_a_cluster(cluster: Cluster) -> Non
         assert migration.process.wait(PATIENCE_S) == 5 and client("DBSIZE") == keys
 
 
+def test_a_silent_source_is_reported_and_does_not_delay_an_interrupt(cluster: Cluster) -> None:
+    _, client, target = start(cluster, "consistent")
+    with Redis(cluster, "source") as source:
+        for method, signals, status, reason in (("scan", [signal.SIGINT, signal.SIGTERM], 5, "interrupted"),
+                                                ("replicate", [signal.SIGINT, signal.SIGTERM], 5, "interrupted"),
+                                                ("replicate", [signal.SIGINT], 3, "no response")):
+            write(source, "SET key x")
+            with migrating(cluster, source.url, target, "--replace", f"--method={method}") as migration:
+                migration.expect("ready to switch")
+                with paused(source.process):
+                    migration.expect(f"{source.port} has not responded for 3 s, so do not switch yet")
+                migration.expect("ready to switch")
+                write(source, "SET key y")
+                wait_for("the write", lambda: client("GET", "key") == b"y")
+                with paused(source.process):
+                    for number in signals:
+                        migration.process.send_signal(number)
+                        if number == signal.SIGINT:
+                            migration.expect("finishing")
+                    assert migration.process.wait(PATIENCE_S) == status
+                output = migration.log.read_text()
+                assert f"{reason}; Datacake has a verified copy, which may lack the latest writes" in output, output
+                assert "timed out" not in output and "retrying" not in output, output
+
+
+def test_a_migration_leaves_a_silent_primary_that_has_failed_over(cluster: Cluster) -> None:
+    _, client, target = start(cluster, "consistent")
+    with contextlib.ExitStack() as stack:
+        first, _, replica = start_redis_cluster(cluster, stack)
+        wait_for("the replica", lambda: b"master_link_status:up" in replica("INFO", "replication"))
+        migration = stack.enter_context(migrating(cluster, first.url, target))
+        migration.expect("ready to switch")
+        with paused(first.process):
+            migration.expect("do not switch yet")
+            write(replica, "CLUSTER FAILOVER TAKEOVER", "SET {b}late x")
+            migration.expect("a primary has failed over")
+            migration.expect("ready to switch")
+            migration.finish()
+        assert client("GET", "{b}late") == b"x" and "timed out" not in migration.log.read_text()
+
+
 def test_resharding_does_not_wait_for_the_migration(cluster: Cluster) -> None:
     """Valkey rejects CLUSTER SETSLOT unless each replica that it counts acknowledges the command."""
     _, _, target = start(cluster, "consistent")

@@ -15,6 +15,7 @@
 #define CONSUMED_STREAMS_MAX 100000u
 #define CLOCK_STEP_MS        100u
 #define STALL_MS             60000u
+#define CLOCK_SKEW_MS        1000u /* A larger offset between the clocks of the servers causes a warning. */
 #define EVENT_PREFIX         "__keyevent@"
 #define MARK_COMMANDS        4u /* queue_counters_and_mark queues this many commands. */
 
@@ -486,7 +487,7 @@ bool follower_apply_received(follower_t *follower)
 /* The offset of a checkpoint is meaningful only if the replica follows the history that the checkpoint belongs to. */
 static bool apply_until_goal(follower_t *follower, source_t *source, const char *replication_id)
 {
-    uint64_t deadline_ms = monotonic_ms() + STALL_MS;
+    uint64_t deadline_ms = monotonic_ms() + STALL_MS, silent_ms = 0;
     for (;;) {
         replica_status_t status;
         replica_wait(source->replica, source->goal, &status);
@@ -501,6 +502,9 @@ static bool apply_until_goal(follower_t *follower, source_t *source, const char 
             return false;
         if (status.received >= source->goal)
             return target_drain(follower->target);
+        silent_ms = status.received > position ? 0 : silent_ms + LINK_WAIT_MS;
+        if (!link_may_wait(&source->link, silent_ms))
+            return false;
         if (status.received > position)
             deadline_ms = monotonic_ms() + STALL_MS;
         if (monotonic_ms() > deadline_ms)
@@ -510,7 +514,7 @@ static bool apply_until_goal(follower_t *follower, source_t *source, const char 
 
 static bool apply_until_mark(follower_t *follower, source_t *source)
 {
-    for (uint64_t deadline_ms = monotonic_ms() + STALL_MS; !is_at_mark(follower);) {
+    for (uint64_t deadline_ms = monotonic_ms() + STALL_MS, silent_ms = 0; !is_at_mark(follower);) {
         replica_status_t status;
         const uint64_t position = replica_position(source->replica);
         if (!apply_until(follower, source, position))
@@ -523,6 +527,9 @@ static bool apply_until_mark(follower_t *follower, source_t *source)
         if (monotonic_ms() > deadline_ms)
             return problem_set(follower->target->problem, PROBLEM_NEW_HISTORY,
                                "the keyspace events of the source have stalled");
+        silent_ms = status.received > position ? 0 : silent_ms + LINK_WAIT_MS;
+        if (!link_may_wait(&source->link, silent_ms))
+            return false;
         const uint64_t started_ms = monotonic_ms();
         if (!apply_until(follower, source, status.received))
             return false;
@@ -599,4 +606,63 @@ bool follower_catch_up(follower_t *follower, source_t *source)
                        follower_reach_checkpoint(follower, source, &checkpoint);
     freeReplyObject(checkpoint.replies);
     return is_ok;
+}
+
+/* ---- Reports ----------------------------------------------------------------------------------------------------- */
+
+/* Expiry times are absolute, so a clock offset shortens or extends every TTL. */
+bool follower_check_clock(follower_t *follower, redis_link_t *source)
+{
+    redis_link_t *node = &follower->target->link;
+    char text[500];
+    const uint64_t started_ms = monotonic_ms();
+    if (!link_call(source, WORDS(WORD("TIME"))))
+        return false;
+    link_queue(node, WORDS(WORD("TIME")));
+    if (!link_next(node))
+        return false;
+    const int64_t ahead_ms = (int64_t)(reply_time_ms(node->reply) - reply_time_ms(source->reply));
+    const uint64_t offset_ms = (uint64_t)llabs(ahead_ms);
+    snprintf(
+        text, sizeof(text),
+        "the clock of Datacake is %.1f s %s the source %s, so keys will expire that much %s; synchronize the clocks",
+        (double)offset_ms / 1000, ahead_ms > 0 ? "ahead of" : "behind", source->address->name,
+        ahead_ms > 0 ? "earlier" : "later");
+    if (node->reply->type == REDIS_REPLY_ARRAY && offset_ms > CLOCK_SKEW_MS + monotonic_ms() - started_ms)
+        follower->warn(follower->arg, text);
+    return true;
+}
+
+/* No replica can keep the source from counting it for this setting. */
+void follower_check_min_replicas(follower_t *follower, const source_t *source)
+{
+    char text[500];
+    snprintf(
+        text, sizeof(text),
+        "the source %s counts the migration for min-replicas-to-write, and so accepts writes with one real replica "
+        "fewer; to avoid that, migrate from a replica",
+        source->address.name);
+    if (*info_field(source->link.reply, "min_slaves_good_slaves") != 0 && !follower->uses_events)
+        follower->warn(follower->arg, text);
+}
+
+void follower_describe_lag(const follower_t *follower, uint64_t rate, char *out, size_t size)
+{
+    if (follower->uses_events) {
+        size_t dirty = 0;
+        for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
+            dirty += json_object_size(follower->dirty[db]);
+        snprintf(out, size, "%zu changed keys to copy, %llu writes/s", dirty, (unsigned long long)rate);
+        return;
+    }
+    uint64_t bytes = 0;
+    for (size_t i = 0; i < follower->sources->count; i++) {
+        const source_t *source = &follower->sources->all[i];
+        replica_status_t status;
+        replica_wait(source->replica, 0, &status);
+        bytes += (status.received > source->goal ? status.received : source->goal) - replica_position(source->replica);
+    }
+    snprintf(out, size, "lag %.1f s (%llu bytes), %llu writes/s",
+             (double)(monotonic_ms() - sources_synced_ms(follower->sources)) / 1000, (unsigned long long)bytes,
+             (unsigned long long)rate);
 }

@@ -96,6 +96,15 @@ bool follower_catch_up(follower_t *follower, source_t *source);
 /* Applies the parts of all streams that have arrived, without contacting the sources. */
 bool follower_apply_received(follower_t *follower);
 
+/* Warns if the clocks of a source and of the target differ. */
+bool follower_check_clock(follower_t *follower, redis_link_t *source);
+
+/* Warns if the source uses min-replicas-to-write. The source's link must hold a reply to INFO. */
+void follower_check_min_replicas(follower_t *follower, const source_t *source);
+
+/* Describes how far the target lags, followed by `rate`, which is the number of writes per second. */
+void follower_describe_lag(const follower_t *follower, uint64_t rate, char *out, size_t size);
+
 /* Returns the time in a reply to TIME, in milliseconds. */
 uint64_t reply_time_ms(const redisReply *time);
 

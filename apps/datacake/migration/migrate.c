@@ -25,11 +25,12 @@
 
 #define IDLE_POLL_MS    50
 #define RETRY_MS        300
-#define PAUSE_MAX_S     32u   /* This is the longest pause between two requests for a snapshot. */
-#define CAUGHT_UP_MS    1000u /* With less lag than this, the target has caught up. */
-#define QUIET_MS        1000u /* A finish requires that the source has had no writes for this long. */
-#define CLOCK_SKEW_MS   1000u /* A larger offset between the clocks of the servers causes a warning. */
-#define PASSES_MAX      5u    /* The migration fails if this many passes in a row find differences. */
+#define PAUSE_MAX_S     32u    /* This is the longest pause between two requests for a snapshot. */
+#define CAUGHT_UP_MS    1000u  /* With less lag than this, the target has caught up. */
+#define QUIET_MS        1000u  /* A finish requires that the source has had no writes for this long. */
+#define SILENT_MS       3000u  /* A server is reported after this long without a reply. */
+#define GIVE_UP_MS      10000u /* A finish fails after this long without a reply from the source. */
+#define PASSES_MAX      5u     /* The migration fails if this many passes in a row find differences. */
 #define BAR_PERIOD_MS   200u
 #define LINE_PERIOD_MS  5000u
 #define NODE_TIMEOUT_MS 20000u /* A node that is up replies to every command within 10 seconds. */
@@ -59,6 +60,9 @@ typedef struct migration {
     uint64_t finishing_ms;  /* The user has asked to finish at this monotonic time, or the value is 0. */
     unsigned failed_passes; /* This many passes in a row have found differences. */
     uint64_t down_since_ms; /* A server has been down since this monotonic time, or the value is 0. */
+    uint64_t silence_ms;    /* A reported silence has lasted until this monotonic time, or the value is 0. */
+    bool has_given_up;      /* The finish has waited GIVE_UP_MS for the source, and does not reconnect. */
+    bool has_ended;         /* Only the cleanup remains. */
     unsigned pause_s;       /* The pause after the last lost snapshot had this length, or the value is 0. */
     char histories[PRIMARIES_MAX][REPLICATION_ID_BYTES + 1]; /* The data in the target has these replication IDs. */
 
@@ -112,29 +116,6 @@ static void warn(void *arg, const char *message)
     fprintf(stderr, "warning: %s\n", message);
 }
 
-static void describe_lag(const migration_t *migration, uint64_t elapsed_ms, char *out, size_t size)
-{
-    const follower_t *follower = &migration->follower;
-    const uint64_t rate = (follower->writes - migration->status_writes) * 1000 / elapsed_ms;
-    if (follower->uses_events) {
-        size_t dirty = 0;
-        for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
-            dirty += json_object_size(follower->dirty[db]);
-        snprintf(out, size, "%zu changed keys to copy, %llu writes/s", dirty, (unsigned long long)rate);
-        return;
-    }
-    uint64_t bytes = 0;
-    for (size_t i = 0; i < migration->sources.count; i++) {
-        const source_t *source = &migration->sources.all[i];
-        replica_status_t status;
-        replica_wait(source->replica, 0, &status);
-        bytes += (status.received > source->goal ? status.received : source->goal) - replica_position(source->replica);
-    }
-    snprintf(out, size, "lag %.1f s (%llu bytes), %llu writes/s",
-             (double)(monotonic_ms() - sources_synced_ms(&migration->sources)) / 1000, (unsigned long long)bytes,
-             (unsigned long long)rate);
-}
-
 static void show_status(migration_t *migration)
 {
     const progress_kind_t kind = migration->progress.kind;
@@ -144,7 +125,9 @@ static void show_status(migration_t *migration)
         elapsed_ms < (kind == PROGRESS_BAR ? BAR_PERIOD_MS : LINE_PERIOD_MS))
         return;
     if (migration->phase != DOWNLOADING)
-        describe_lag(migration, elapsed_ms, lag, sizeof(lag));
+        follower_describe_lag(&migration->follower,
+                              (migration->follower.writes - migration->status_writes) * 1000 / elapsed_ms, lag,
+                              sizeof(lag));
     if (migration->phase == DOWNLOADING && migration->downloaded == 0 && !migration->follower.uses_events)
         snprintf(line, sizeof(line), "waiting for the source to make a snapshot");
     else if (migration->phase == DOWNLOADING)
@@ -155,9 +138,9 @@ static void show_status(migration_t *migration)
                  lag);
     else
         snprintf(line, sizeof(line), "%s: %s",
-                 migration->down_since_ms != 0 ? "waiting for a server"
-                 : migration->phase == IN_SYNC ? "following"
-                                               : "catching up",
+                 migration->down_since_ms != 0 || migration->silence_ms != 0 ? "waiting for a server"
+                 : migration->phase == IN_SYNC                               ? "following"
+                                                                             : "catching up",
                  lag);
     fprintf(stderr, kind == PROGRESS_BAR ? "\r\033[K%s" : "%s\n", line);
     migration->progress.shown_ms = migration->status_ms = now_ms;
@@ -176,6 +159,29 @@ static bool migration_poll(void *arg)
     }
     show_status(migration);
     return true;
+}
+
+/* A silent server may only be slow, so the wait continues unless the user or the server's cluster has decided. */
+static bool on_wait(void *arg, redis_link_t *link, uint64_t silent_ms)
+{
+    migration_t *migration = arg;
+    const redis_address_t *address = link->address;
+    const bool is_patient = migration->phase == FINISHED ? signal_count < 2 : !address->is_source && signal_count == 0;
+    if (migration->has_ended)
+        return silent_ms < SILENT_MS || is_patient || link_lost(link, "no response");
+    if (!migration_poll(migration))
+        return false;
+    if (silent_ms < SILENT_MS || (!address->is_source && migration->phase != IN_SYNC))
+        return true;
+    if (migration->silence_ms == 0)
+        announce(migration, "the %s %s has not responded for %u s, so do not switch yet",
+                 address->is_source ? "source" : "node", address->name, SILENT_MS / 1000);
+    migration->silence_ms = monotonic_ms();
+    if (!address->is_source)
+        return true;
+    migration->has_given_up = migration->finishing_ms != 0 && silent_ms >= GIVE_UP_MS;
+    link->has_timed_out = migration->has_given_up || sources_have_new_layout(&migration->sources, address);
+    return !link->has_timed_out || link_lost(link, "no response");
 }
 
 static bool on_download(void *arg, uint64_t bytes)
@@ -215,29 +221,6 @@ static bool choose_databases(migration_t *migration)
     if (follower->target->hides_strong_keys && follower->target->has_strong_prefixes)
         warn(migration, "the node does not list the keys with a strong prefix, so --replace and FLUSHDB leave them in "
                         "place; use a node of version 0.5.0 or later, and a user with the right admin");
-    return true;
-}
-
-/* Expiry times are absolute, so a clock offset shortens or extends every TTL. */
-static bool check_clock(migration_t *migration, redis_link_t *source)
-{
-    redis_link_t *node = &migration->follower.target->link;
-    char text[500];
-    const uint64_t started_ms = monotonic_ms();
-    if (!link_call(source, WORDS(WORD("TIME"))))
-        return false;
-    link_queue(node, WORDS(WORD("TIME")));
-    if (!link_next(node))
-        return false;
-    const int64_t ahead_ms = (int64_t)(reply_time_ms(node->reply) - reply_time_ms(source->reply));
-    const uint64_t offset_ms = (uint64_t)llabs(ahead_ms);
-    snprintf(
-        text, sizeof(text),
-        "the clock of Datacake is %.1f s %s the source %s, so keys will expire that much %s; synchronize the clocks",
-        (double)offset_ms / 1000, ahead_ms > 0 ? "ahead of" : "behind", source->address->name,
-        ahead_ms > 0 ? "earlier" : "later");
-    if (node->reply->type == REDIS_REPLY_ARRAY && offset_ms > CLOCK_SKEW_MS + monotonic_ms() - started_ms)
-        warn(migration, text);
     return true;
 }
 
@@ -298,25 +281,12 @@ static bool scan(migration_t *migration, source_t *source)
     return true;
 }
 
-/* No replica can keep the source from counting it for this setting. The link holds the source's reply to INFO. */
-static void check_min_replicas(migration_t *migration, const source_t *source)
-{
-    char text[500];
-    snprintf(
-        text, sizeof(text),
-        "the source %s counts the migration for min-replicas-to-write, and so accepts writes with one real replica "
-        "fewer; to avoid that, migrate from a replica",
-        source->address.name);
-    if (*info_field(source->link.reply, "min_slaves_good_slaves") != 0 && !migration->follower.uses_events)
-        warn(migration, text);
-}
-
 /* The source's time is read first, so the import clock is not later than the snapshot. */
 static bool download_from(migration_t *migration, source_t *source)
 {
     if (!sources_connect(&migration->sources, source))
         return false;
-    check_min_replicas(migration, source);
+    follower_check_min_replicas(&migration->follower, source);
     source->synced_ms = migration->follower.last_write_ms = monotonic_ms();
     if (!link_call(&source->link, WORDS(WORD("TIME"))))
         return false;
@@ -467,6 +437,15 @@ static void begin_verifying(migration_t *migration)
     migration->phase = VERIFYING;
 }
 
+static void announce_ready(migration_t *migration)
+{
+    migration->silence_ms = 0;
+    if (migration->settled_ms != migration->follower.last_write_ms)
+        announce(migration, "ready to switch: stop the writes to the source%s",
+                 migration->idle_ms == UINT64_MAX ? ", and then press Ctrl-C to finish"
+                                                  : "; the migration then finishes");
+}
+
 static bool end_pass(migration_t *migration, bool needs_another)
 {
     const verifier_t *verifier = &migration->verifier;
@@ -491,10 +470,7 @@ static bool end_pass(migration_t *migration, bool needs_another)
     if (verifier->large > 0)
         announce(migration, "keys of more than 64 MiB, compared only by type, length and TTL: %llu",
                  (unsigned long long)verifier->large);
-    if (migration->settled_ms != migration->follower.last_write_ms)
-        announce(migration, "ready to switch: stop the writes to the source%s",
-                 migration->idle_ms == UINT64_MAX ? ", and then press Ctrl-C to finish"
-                                                  : "; the migration then finishes");
+    announce_ready(migration);
     migration->follower.has_lost_writes = false;
     migration->is_verified = migration->was_in_sync = true;
     migration->phase = IN_SYNC;
@@ -560,6 +536,9 @@ static bool follow(migration_t *migration)
         begin_verifying(migration);
     } else if (migration->phase == IN_SYNC && can_finish(migration)) {
         return finish(migration);
+    } else if (migration->phase == IN_SYNC && migration->silence_ms != 0 &&
+               sources_synced_ms(&migration->sources) > migration->silence_ms) {
+        announce_ready(migration);
     } else if (monotonic_ms() - started_ms < IDLE_POLL_MS) {
         poll(NULL, 0, IDLE_POLL_MS);
     }
@@ -590,13 +569,13 @@ static bool recover_source(migration_t *migration)
     follower_t *follower = &migration->follower;
     target_t *target = follower->target;
     if (migration->phase < CATCHING_UP)
-        return true;
+        return !migration->has_given_up;
     if (!follower_apply_received(follower) ||
         (target->clock_ms != 0 && (!target_hold_clock(target, target->clock_ms) || !target_drain(target))))
         return false;
     if (migration->phase == VERIFYING)
         begin_verifying(migration);
-    return sources_reconnect(&migration->sources);
+    return !migration->has_given_up && sources_reconnect(&migration->sources);
 }
 
 /* Each snapshot makes the source fork, which stalls its clients. The pause therefore doubles with each failure. */
@@ -637,7 +616,7 @@ static bool recover(migration_t *migration)
                                "the node %s has stopped replying, and could apply old writes when it resumes; kill or "
                                "restart that node first",
                                migration->follower.target->link.address->name);
-        if (migration->down_since_ms == 0 || kind == PROBLEM_NEW_HISTORY)
+        if ((migration->down_since_ms == 0 && !migration->has_given_up) || kind == PROBLEM_NEW_HISTORY)
             announce(migration, "%s; %s", problem->message,
                      kind == PROBLEM_NEW_HISTORY ? "copying all keys again, so do not switch yet" : "retrying");
         if (kind == PROBLEM_NEW_HISTORY) {
@@ -666,7 +645,7 @@ static bool migration_run(migration_t *migration)
         !sources_open(&migration->sources) || !choose_databases(migration))
         return false;
     for (size_t i = 0; i < migration->sources.count; i++)
-        if (!check_clock(migration, &migration->sources.all[i].link))
+        if (!follower_check_clock(follower, &migration->sources.all[i].link))
             return false;
     follower->target->fences = migration->node_addresses.count > 1;
     while (migration->phase != FINISHED) {
@@ -675,6 +654,9 @@ static bool migration_run(migration_t *migration)
             migration->down_since_ms = 0;
         else if (!recover(migration))
             return false;
+        migration->has_given_up = false;
+        if (migration->phase != IN_SYNC) /* The end of the next pass announces that the copy is ready. */
+            migration->silence_ms = 0;
     }
     return true;
 }
@@ -723,9 +705,15 @@ static int migration_read_flags(migration_t *migration)
         args_time(args, "finish-when-idle", 0, DAY_MS, &migration->idle_ms) != 0 ||
         args_time(args, "node-timeout", 1, DAY_MS, &silence_ms) != 0)
         return EXIT_USAGE;
-    for (size_t i = 0; i < migration->node_addresses.count; i++)
+    migration->sources.address.on_wait = on_wait;
+    migration->sources.address.wait_arg = migration;
+    for (size_t i = 0; i < migration->node_addresses.count; i++) {
+        redis_address_t *node = &migration->node_addresses.nodes[i];
+        node->on_wait = on_wait;
+        node->wait_arg = migration;
         if (migration->node_addresses.count > 1 || args_has(args, "node-timeout"))
-            migration->node_addresses.nodes[i].silence_ms = silence_ms;
+            node->silence_ms = silence_ms;
+    }
     if (progress_start(&migration->progress, args_value(args, "progress", NULL), "copy", 0) != 0)
         return fail(args, EXIT_USAGE, "--progress must be bar, lines or none");
     return capacity_read_disk(args, &migration->disk_free_bytes);
@@ -742,7 +730,9 @@ static int run_migrate(const args_t *args)
     if (flags_status != 0)
         return flags_status;
     listen_for_signals();
-    const int status = migration_run(&migration) ? 0 : migration_report_failure(&migration);
+    const bool is_complete = migration_run(&migration);
+    migration.has_ended = true;
+    const int status = is_complete ? 0 : migration_report_failure(&migration);
     migration_restore_events(&migration);
     if (status == 0)
         announce(&migration, "migration complete: Datacake has all writes of the source; switch your application now");

@@ -14,7 +14,6 @@
 
 #define BLOCK_BYTES   (64u << 10)
 #define RECLAIM_BYTES (UINT64_C(16) << 20) /* The disk space of the stream is freed in pieces of this size. */
-#define POLL_MS       100
 #define ACK_MS        500u
 #define RETRY_MS      300
 #define SILENCE_MS    60000u /* The source sends a PING every 10 seconds by default. */
@@ -24,7 +23,7 @@
 #define STREAM_VERSION   "7.2.0" /* CLUSTER SETSLOT does not wait for a replica of this version. */
 
 struct replica {
-    const redis_address_t *address;
+    redis_address_t address; /* This copy has replica_on_wait as its on_wait function. */
     int snapshot_file;
     int stream_file;
     uint64_t first_offset;        /* The stream file begins at this replication offset. */
@@ -39,6 +38,7 @@ struct replica {
     /* These members belong to replica_open until the thread starts, and then to the thread. */
     redis_link_t link;
     replica_status_t own;
+    const redis_address_t *callers_address; /* This is NULL in the thread, which must not call the caller's on_wait. */
     replica_progress_fn on_progress;
     void *progress_arg;
     uint64_t snapshot_bytes;
@@ -113,21 +113,33 @@ static bool replica_has_left(const replica_t *replica)
     return replica->own.received >= replica->last_offset;
 }
 
+/* Every wait of the thread calls this function, so replica_close does not wait for a silent source. */
+static bool replica_on_wait(void *arg, redis_link_t *link, uint64_t silent_ms)
+{
+    replica_t *replica = arg;
+    const redis_address_t *caller = replica->callers_address;
+    if (replica->is_stopped)
+        return problem_set(&replica->own.problem, PROBLEM_FATAL, "the replica has stopped");
+    return caller == NULL || caller->on_wait == NULL || caller->on_wait(caller->wait_arg, link, silent_ms);
+}
+
 static bool replica_receive(replica_t *replica, char *data, size_t capacity, size_t *len)
 {
     const uint64_t deadline_ms = monotonic_ms() + SILENCE_MS;
+    uint64_t silent_ms = 0;
     do {
-        if (replica->is_stopped)
-            return problem_set(&replica->own.problem, PROBLEM_FATAL, "the replica has stopped");
+        if (!link_may_wait(&replica->link, silent_ms))
+            return false;
+        silent_ms += LINK_WAIT_MS;
         if (replica_has_left(replica))
             return problem_set(&replica->own.problem, PROBLEM_SOURCE_DOWN, "the source %s is shutting down",
-                               replica->address->name);
+                               replica->address.name);
         if (monotonic_ms() > deadline_ms)
             return link_lost(&replica->link, strerror(ETIMEDOUT));
         if (!replica_acknowledge(replica) ||
             (replica->on_progress != NULL && !replica->on_progress(replica->progress_arg, replica->snapshot_bytes)))
             return false;
-    } while (!link_is_readable(&replica->link, POLL_MS));
+    } while (!link_is_readable(&replica->link, LINK_WAIT_MS));
     return link_receive(&replica->link, data, capacity, len);
 }
 
@@ -156,12 +168,12 @@ static bool replica_unexpected_line(replica_t *replica)
         return problem_set(
             &replica->own.problem, PROBLEM_FATAL,
             "the source %s does not allow a subscription to keyspace events: %s; grant the user +psubscribe and &*",
-            replica->address->name, QUOTED(WORD(replica->block)));
+            replica->address.name, QUOTED(WORD(replica->block)));
     return problem_set(
         &replica->own.problem, *replica->own.id == 0 ? PROBLEM_NO_REPLICATION : PROBLEM_FATAL,
         "the source %s does not allow replication: %s; grant the user +psync and +replconf, or use --method scan for "
         "a single server",
-        replica->address->name, QUOTED(WORD(replica->block)));
+        replica->address.name, QUOTED(WORD(replica->block)));
 }
 
 /* Leaves the reply to PSYNC in the block, and the reply to REPLCONF VERSION in the link. A server that does not know an
@@ -170,7 +182,7 @@ static bool replica_request_sync(replica_t *replica, const char *version, cake_s
 {
     redis_link_t *link = &replica->link;
     replica->is_streaming = false;
-    if (!link_open(link, replica->address, &replica->own.problem))
+    if (!link_open(link, &replica->address, &replica->own.problem))
         return false;
     link_queue(link, WORDS(WORD("PING")));
     link_queue(link, WORDS(WORD("REPLCONF"), WORD("capa"), WORD("eof"), WORD("capa"), WORD("psync2")));
@@ -286,7 +298,7 @@ static void *replica_run(void *arg)
     replica_stream(replica);
     if (replica->is_subscriber && replica->own.problem.kind == PROBLEM_SOURCE_DOWN)
         problem_set(&replica->own.problem, PROBLEM_NEW_HISTORY,
-                    "lost the subscription to the source %s, so keyspace events are missing", replica->address->name);
+                    "lost the subscription to the source %s, so keyspace events are missing", replica->address.name);
     while (replica->own.problem.kind == PROBLEM_SOURCE_DOWN && !replica->is_stopped) {
         link_close(&replica->link);
         replica_publish(replica);
@@ -309,7 +321,10 @@ static bool replica_create(const redis_address_t *address, problem_t *problem, r
         problem_no_memory(problem);
         return false;
     }
-    replica->address = address;
+    replica->callers_address = address;
+    replica->address = *address;
+    replica->address.on_wait = replica_on_wait;
+    replica->address.wait_arg = replica;
     replica->last_offset = REPLICA_STAYS;
     replica->snapshot_file = replica->stream_file = -1;
     pthread_mutex_init(&replica->lock, NULL);
@@ -326,6 +341,7 @@ static bool replica_start(replica_t *replica, bool is_connected, problem_t *prob
         return false;
     }
     replica->on_progress = NULL;
+    replica->callers_address = NULL;
     replica->has_thread = pthread_create(&replica->thread, NULL, replica_run, replica) == 0;
     return replica->has_thread || problem_set(problem, PROBLEM_FATAL, "cannot start a thread");
 }
@@ -352,7 +368,7 @@ bool replica_open(const redis_address_t *address, replica_progress_fn on_progres
 static bool replica_request_events(replica_t *replica, const char *channel)
 {
     static const char first_line[] = "*3\r\n";
-    if (!link_open(&replica->link, replica->address, &replica->own.problem))
+    if (!link_open(&replica->link, &replica->address, &replica->own.problem))
         return false;
     link_queue(&replica->link, WORDS(WORD("PSUBSCRIBE"), WORD("__keyevent@*__:*"), WORD(channel)));
     if (!link_flush(&replica->link) || !replica_receive_line(replica))
@@ -418,7 +434,7 @@ uint64_t replica_position(const replica_t *replica)
 
 void replica_wait(replica_t *replica, uint64_t offset, replica_status_t *status)
 {
-    const uint64_t deadline_ms = monotonic_ms() + POLL_MS;
+    const uint64_t deadline_ms = monotonic_ms() + LINK_WAIT_MS;
     const struct timespec deadline = {(time_t)(deadline_ms / 1000), (long)(deadline_ms % 1000 * 1000000)};
     pthread_mutex_lock(&replica->lock);
     for (int err = 0; err == 0 && replica->published.received < offset;)

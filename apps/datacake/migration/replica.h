@@ -59,7 +59,7 @@ void replica_leave_at(replica_t *replica, uint64_t offset);
 /* Returns the replication offset up to which replica_read has returned the stream. */
 uint64_t replica_position(const replica_t *replica);
 
-/* Waits briefly until the stream has arrived up to `offset`, and then returns the status in any case. */
+/* Waits up to LINK_WAIT_MS until the stream has arrived up to `offset`, and then returns the status in any case. */
 void replica_wait(replica_t *replica, uint64_t offset, replica_status_t *status);
 
 /* Reads the next `len` bytes of the stream, which must have arrived. */

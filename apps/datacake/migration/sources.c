@@ -7,6 +7,7 @@
 #include <stdlib.h>
 
 #define STABLE_MS         2000u
+#define PROBE_MS          1000u /* A node that is silent for this long is skipped while other nodes can be asked. */
 #define SHUTDOWN_POLL_MS  500u
 #define FINISH_RESHARDING "wait until resharding has finished, or run \"redis-cli --cluster fix\""
 
@@ -106,16 +107,27 @@ static bool view_read(sources_t *sources, redis_link_t *link, bool lists_atomic_
     return is_read;
 }
 
-/* Asks the server that the user has named, or else any known node. Sets *is_cluster if the server has sent a view. */
+/* Connects to the server that the user has named, or else to any known node. The link refers to `address`. */
+static bool connect_any(sources_t *sources, redis_link_t *link, redis_address_t *address, uint64_t silence_ms)
+{
+    const size_t known = sources->layout == NULL ? 0 : sources->layout->node_count;
+    bool is_connected = false;
+    for (size_t i = 0; !is_connected && i <= known; i++) {
+        *address = i == 0 ? sources->address : node_address(sources, &sources->layout->nodes[i - 1]);
+        address->silence_ms = silence_ms;
+        is_connected = server_connect(sources, link, address);
+    }
+    address->silence_ms = sources->address.silence_ms;
+    return is_connected;
+}
+
+/* Prefers a node that replies promptly. Sets *is_cluster if the server has sent a view. */
 static bool view_find(sources_t *sources, bool *is_cluster)
 {
-    redis_address_t address = sources->address;
+    redis_address_t address;
     redis_link_t link = {0};
-    bool is_found = server_connect(sources, &link, &address);
-    for (size_t i = 0; !is_found && sources->layout != NULL && i < sources->layout->node_count; i++) {
-        address = node_address(sources, &sources->layout->nodes[i]);
-        is_found = server_connect(sources, &link, &address);
-    }
+    bool is_found = (sources->layout != NULL && connect_any(sources, &link, &address, PROBE_MS)) ||
+                    connect_any(sources, &link, &address, sources->address.silence_ms);
     *is_cluster = is_found && (sources->layout != NULL || *info_field(link.reply, "cluster_enabled") == '1');
     is_found = is_found && (!*is_cluster || view_read(sources, &link, false));
     link_close(&link);
@@ -146,6 +158,27 @@ bool sources_check_layout(sources_t *sources)
         if (!view_read(sources, &sources->all[i].link, false) || !view_check(sources))
             return false;
     return true;
+}
+
+/* The probe has its own view and problem, because the caller may be in the middle of view_read. */
+bool sources_have_new_layout(sources_t *sources, const redis_address_t *silent)
+{
+    if (sources->layout == NULL || sources->layout->node_count == 0 || monotonic_ms() - sources->probed_ms < PROBE_MS)
+        return false;
+    redis_address_t address =
+        node_address(sources, &sources->layout->nodes[sources->probes++ % sources->layout->node_count]);
+    if (strcmp(address.name, silent->name) == 0)
+        return false;
+    problem_t ignored = {0};
+    sources_t probe = {.problem = &ignored};
+    redis_link_t link = {0};
+    address.silence_ms = PROBE_MS;
+    const bool is_new = link_open(&link, &address, &ignored) && view_read(&probe, &link, false) &&
+                        probe.view->digest != sources->layout->digest;
+    link_close(&link);
+    free(probe.view);
+    sources->probed_ms = monotonic_ms();
+    return is_new;
 }
 
 static bool layout_adopt_view(sources_t *sources)

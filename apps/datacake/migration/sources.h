@@ -33,6 +33,8 @@ typedef struct sources {
     layout_t *view;             /* The latest reply to CLUSTER NODES is parsed into this struct. */
     uint64_t unstable_until_ms; /* The layout has changed recently, so no copy begins before this monotonic time. */
     uint64_t asked_ms;          /* sources_check_shutdown has last asked the servers at this monotonic time. */
+    uint64_t probed_ms;         /* sources_have_new_layout has last asked a node at this monotonic time. */
+    size_t probes;              /* This count selects the node that sources_have_new_layout asks next. */
 } sources_t;
 
 /* Closes all streams, finds the servers and connects to them. Each link then holds the server's reply to INFO. Call
@@ -55,6 +57,10 @@ bool sources_check_shutdown(sources_t *sources);
 
 /* Checks that every primary still reports the layout that sources_open has found. */
 bool sources_check_layout(sources_t *sources);
+
+/* Returns true if another node than `silent` reports that slots have new owners. Call this function often while a
+ * server is silent; it asks one node each second, and waits at most one second for each reply. */
+bool sources_have_new_layout(sources_t *sources, const redis_address_t *silent);
 
 /* Returns the server that holds a key. */
 source_t *sources_owner(const sources_t *sources, cake_slice_t key);

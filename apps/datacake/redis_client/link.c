@@ -1,6 +1,9 @@
 #include "redis_client/link.h"
 
+#include "common/clock.h"
+
 #include <errno.h>
+#include <fcntl.h>
 #include <netdb.h>
 #include <netinet/tcp.h>
 #include <poll.h>
@@ -46,11 +49,6 @@ bool link_lost(redis_link_t *link, const char *reason)
                        link->address->name, reason, link_tls_advice(link));
 }
 
-static const char *describe_errno(void)
-{
-    return strerror(errno == EAGAIN || errno == EINPROGRESS ? ETIMEDOUT : errno);
-}
-
 bool link_refused(redis_link_t *link, const redisReply *error)
 {
     const char *flag = link->address->is_source ? "source" : "redis", *name = link->address->name;
@@ -75,35 +73,94 @@ bool link_refused(redis_link_t *link, const redisReply *error)
     return problem_set(link->problem, PROBLEM_FATAL, "%s %s rejected a command: %s", link_side(link), name, error->str);
 }
 
-/* ---- Connecting -------------------------------------------------------------------------------------------------- */
+/* ---- Waiting ----------------------------------------------------------------------------------------------------- */
 
-static void socket_set_timeout(int socket, uint64_t ms)
+typedef enum wait_result { WAIT_READY, WAIT_TIMED_OUT, WAIT_ENDED_BY_OWNER } wait_result_t;
+
+bool link_may_wait(redis_link_t *link, uint64_t silent_ms)
 {
-    const struct timeval time = {.tv_sec = (time_t)(ms / 1000), .tv_usec = (suseconds_t)(ms % 1000 * 1000)};
-    setsockopt(socket, SOL_SOCKET, SO_SNDTIMEO, &time, sizeof(time));
-    setsockopt(socket, SOL_SOCKET, SO_RCVTIMEO, &time, sizeof(time));
+    const redis_address_t *address = link->address;
+    return address->on_wait == NULL || address->on_wait(address->wait_arg, link, silent_ms);
 }
 
-/* Returns NULL, or why no address of the host accepted the connection. */
-static const char *link_connect(redis_link_t *link)
+/* Only the time in poll counts as silence, so a pause of this process is not blamed on the server. */
+static wait_result_t link_wait(redis_link_t *link, short events, uint64_t limit_ms)
+{
+    for (uint64_t silent_ms = 0; silent_ms < limit_ms;) {
+        struct pollfd wanted = {.fd = link->socket, .events = events};
+        const uint64_t started_ms = monotonic_ms();
+        const uint64_t step_ms = limit_ms - silent_ms < LINK_WAIT_MS ? limit_ms - silent_ms : LINK_WAIT_MS;
+        if (poll(&wanted, 1, (int)step_ms) > 0)
+            return WAIT_READY;
+        const uint64_t elapsed_ms = monotonic_ms() - started_ms;
+        silent_ms += elapsed_ms < step_ms ? elapsed_ms : step_ms;
+        if (!link_may_wait(link, silent_ms))
+            return WAIT_ENDED_BY_OWNER;
+    }
+    return WAIT_TIMED_OUT;
+}
+
+/* ---- Connecting -------------------------------------------------------------------------------------------------- */
+
+static uint64_t link_connect_timeout_ms(const redis_link_t *link)
+{
+    const redis_address_t *address = link->address;
+    return address->is_source && address->silence_ms < CONNECT_TIMEOUT_MS ? address->silence_ms : CONNECT_TIMEOUT_MS;
+}
+
+/* Returns 0 or an error number, which is ECANCELED if on_wait has set the problem. */
+static int link_connect_to(redis_link_t *link, const struct addrinfo *peer)
+{
+    link->socket = socket(peer->ai_family, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
+    if (link->socket < 0)
+        return errno;
+    int err = connect(link->socket, peer->ai_addr, peer->ai_addrlen) == 0 ? 0 : errno;
+    if (err == EINPROGRESS) {
+        const wait_result_t result = link_wait(link, POLLOUT, link_connect_timeout_ms(link));
+        if (result != WAIT_READY)
+            err = result == WAIT_TIMED_OUT ? ETIMEDOUT : ECANCELED;
+        else if (getsockopt(link->socket, SOL_SOCKET, SO_ERROR, &err, &(socklen_t){sizeof(err)}) != 0)
+            err = errno;
+    }
+    link->has_socket = err == 0;
+    if (!link->has_socket)
+        close(link->socket);
+    return err;
+}
+
+static bool link_unreachable(redis_link_t *link, const char *reason)
+{
+    return problem_set(link->problem, link_down_kind(link), "cannot reach %s %s: %s; check that %s", link_side(link),
+                       link->address->name, reason,
+                       link->address->is_source
+                           ? "Redis is running at this address"
+                           : "the node is running and that --redis is the address of its Redis port");
+}
+
+static bool link_connect(redis_link_t *link)
 {
     struct addrinfo *found = NULL, hints = {.ai_socktype = SOCK_STREAM, .ai_flags = AI_NUMERICSERV};
-    const int err = getaddrinfo(link->address->host, link->address->port, &hints, &found);
-    const char *failure = gai_strerror(err);
-    if (err != 0)
-        return failure;
-    for (const struct addrinfo *at = found; at != NULL && !link->has_socket; at = at->ai_next) {
-        link->socket = socket(at->ai_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
-        if (link->socket >= 0) {
-            socket_set_timeout(link->socket, CONNECT_TIMEOUT_MS);
-            link->has_socket = connect(link->socket, at->ai_addr, at->ai_addrlen) == 0;
-        }
-        failure = link->has_socket ? NULL : describe_errno();
-        if (!link->has_socket && link->socket >= 0)
-            close(link->socket);
-    }
+    const int lookup_err = getaddrinfo(link->address->host, link->address->port, &hints, &found);
+    if (lookup_err != 0)
+        return link_unreachable(link, gai_strerror(lookup_err));
+    int err = EHOSTUNREACH;
+    for (const struct addrinfo *at = found; at != NULL && err != 0 && err != ECANCELED; at = at->ai_next)
+        err = link_connect_to(link, at);
     freeaddrinfo(found);
-    return failure;
+    return err == 0 || (err != ECANCELED && link_unreachable(link, strerror(err)));
+}
+
+/* client_tls_begin requires a blocking socket. Returns NULL, or why the handshake has failed. */
+static const char *link_shake_hands(redis_link_t *link)
+{
+    const uint64_t ms = link_connect_timeout_ms(link);
+    const struct timeval time = {.tv_sec = (time_t)(ms / 1000), .tv_usec = (suseconds_t)(ms % 1000 * 1000)};
+    setsockopt(link->socket, SOL_SOCKET, SO_SNDTIMEO, &time, sizeof(time));
+    setsockopt(link->socket, SOL_SOCKET, SO_RCVTIMEO, &time, sizeof(time));
+    if (fcntl(link->socket, F_SETFL, 0) != 0)
+        return strerror(errno);
+    const char *failure = client_tls_begin(link->tls, link->socket, link->address->host);
+    return failure != NULL || fcntl(link->socket, F_SETFL, O_NONBLOCK) == 0 ? failure : strerror(errno);
 }
 
 static bool link_prepare_tls(redis_link_t *link)
@@ -143,18 +200,13 @@ bool link_open(redis_link_t *link, const redis_address_t *address, problem_t *pr
         return problem_no_memory(problem);
     if (address->uses_tls && !link_prepare_tls(link))
         return false;
-    const char *failure = link_connect(link);
-    if (failure != NULL)
-        return problem_set(problem, link_down_kind(link), "cannot reach %s %s: %s; check that %s", link_side(link),
-                           address->name, failure,
-                           address->is_source
-                               ? "Redis is running at this address"
-                               : "the node is running and that --redis is the address of its Redis port");
+    if (!link_connect(link))
+        return false;
     setsockopt(link->socket, IPPROTO_TCP, TCP_NODELAY, &on, sizeof(on));
-    if (address->uses_tls && (failure = client_tls_begin(link->tls, link->socket, address->host)) != NULL)
+    const char *failure = address->uses_tls ? link_shake_hands(link) : NULL;
+    if (failure != NULL)
         return problem_set(problem, link_down_kind(link), "cannot reach %s %s: %s%s", link_side(link), address->name,
                            failure, strstr(failure, "alert") != NULL ? link_tls_advice(link) : "");
-    socket_set_timeout(link->socket, address->silence_ms);
     return link_log_in(link);
 }
 
@@ -172,10 +224,18 @@ void link_close(redis_link_t *link)
 
 /* ---- Bytes ------------------------------------------------------------------------------------------------------- */
 
-static bool link_failed(redis_link_t *link)
+/* Handles the errno of a transfer that has failed. Returns true when the transfer can be tried again. */
+static bool link_await_retry(redis_link_t *link, short events)
 {
-    link->has_timed_out = errno == EAGAIN || errno == ETIMEDOUT;
-    return link_lost(link, describe_errno());
+    int err = errno;
+    if (err == EAGAIN || err == EINTR) {
+        const wait_result_t result = link_wait(link, events, link->address->silence_ms);
+        if (result != WAIT_TIMED_OUT)
+            return result == WAIT_READY;
+        err = ETIMEDOUT;
+    }
+    link->has_timed_out = err == ETIMEDOUT;
+    return link_lost(link, strerror(err));
 }
 
 bool link_send(redis_link_t *link, const void *data, size_t len)
@@ -183,10 +243,12 @@ bool link_send(redis_link_t *link, const void *data, size_t len)
     for (const char *at = data; len > 0;) {
         const ssize_t sent =
             link->tls != NULL ? client_tls_send(link->tls, at, len) : send(link->socket, at, len, MSG_NOSIGNAL);
-        if (sent < 0 && errno == EINTR)
+        if (sent == 0)
+            return link_lost(link, "the server closed the connection");
+        if (sent < 0 && !link_await_retry(link, POLLOUT))
+            return false;
+        if (sent < 0)
             continue;
-        if (sent <= 0)
-            return link_failed(link);
         at += sent;
         len -= (size_t)sent;
     }
@@ -198,10 +260,10 @@ bool link_receive(redis_link_t *link, void *data, size_t capacity, size_t *len)
     ssize_t got = 0;
     do
         got = link->tls != NULL ? client_tls_receive(link->tls, data, capacity) : recv(link->socket, data, capacity, 0);
-    while (got < 0 && errno == EINTR);
+    while (got < 0 && link_await_retry(link, POLLIN));
     *len = got > 0 ? (size_t)got : 0;
     link->has_replied |= got > 0;
-    return got > 0 || (got == 0 ? link_lost(link, "the server closed the connection") : link_failed(link));
+    return got > 0 || (got == 0 && link_lost(link, "the server closed the connection"));
 }
 
 bool link_is_readable(const redis_link_t *link, int timeout_ms)

@@ -1,4 +1,5 @@
-/* link.h is a blocking connection to a Redis port, with TLS and a login. Every wait has a timeout.
+/* link.h is a blocking connection to a Redis port, with TLS and a login. Every wait has a timeout,
+ * which a signal does not change, and the owner of the address can end a wait earlier.
  *
  * Replies are decoded by hiredis. The socket is not that of hiredis, which has no TLS in Debian 12. */
 #ifndef DATACAKE_APP_REDIS_CLIENT_LINK_H
@@ -8,6 +9,14 @@
 #include "redis_client/problem.h"
 #include "redis_client/resp.h"
 #include <datacake/users.h>
+
+#define LINK_WAIT_MS 100
+
+typedef struct redis_link redis_link_t;
+
+/* A link calls this function every LINK_WAIT_MS while its server is silent. To end the wait, the function sets the
+ * problem and returns false. The link must then be opened again. */
+typedef bool (*link_wait_fn)(void *arg, redis_link_t *link, uint64_t silent_ms);
 
 typedef struct redis_address {
     bool is_source; /* The server is the source of a migration. Otherwise, it is a Datacake node. */
@@ -21,13 +30,15 @@ typedef struct redis_address {
     const char *ca_file; /* The three files may be NULL. */
     const char *certificate_file;
     const char *key_file;
+    link_wait_fn on_wait; /* This function may be NULL. */
+    void *wait_arg;
 } redis_address_t;
 
 #define RAISE_MEMORY_LIMIT                                                                                             \
     "raise --redis-maxmemory for consistent databases, or --max-process-memory-mib for the others"
 
 /* A link whose members are all zero is closed. */
-typedef struct redis_link {
+struct redis_link {
     const redis_address_t *address;
     problem_t *problem; /* Every function that returns false has filled in this problem. */
     bool has_socket;
@@ -38,7 +49,7 @@ typedef struct redis_link {
     redisReader *decoder;
     redisReply *reply; /* This is the latest reply. The link frees it when the next reply arrives. */
     text_t commands;   /* These commands have not been sent yet. */
-} redis_link_t;
+};
 
 /* Closes the link if it is open, and then connects and logs in. Call link_close in any case. */
 bool link_open(redis_link_t *link, const redis_address_t *address, problem_t *problem);
@@ -72,6 +83,9 @@ bool link_receive(redis_link_t *link, void *data, size_t capacity, size_t *len);
 
 /* Waits up to timeout_ms, and returns whether link_receive has something to report. */
 bool link_is_readable(const redis_link_t *link, int timeout_ms);
+
+/* Calls the on_wait function of the address. A caller that waits for the server by other means calls this function. */
+bool link_may_wait(redis_link_t *link, uint64_t silent_ms);
 
 /* Reports that the server is down for this reason, and returns false. */
 bool link_lost(redis_link_t *link, const char *reason);
