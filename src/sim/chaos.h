@@ -12,7 +12,7 @@
 
 typedef struct cake__fault_kind {
     uint32_t mean_ms;                     /* This is the mean time between two overlapping faults, or 0 for none. */
-    void (*inject)(cake__trial_t *trial); /* The fault ends by itself. The function may find no suitable node. */
+    void (*inject)(cake__trial_t *trial); /* The fault ends automatically. The function may find no suitable node. */
 } cake__fault_kind_t;
 
 /* chaos.c */
