@@ -286,6 +286,8 @@ static int remove_stopped(cake__operation_t *operation)
         return cake__operation_ask_to_confirm(operation);
     }
     removal->is_removed = true;
+    if (peer != NULL && peer->length == 0)
+        (void)cake__store_remove(store, node_id); /* A member that never joined blocks a bootstrap too. */
     if (peer != NULL && (peer->is_replica || peer->settling.stored != peer->length)) {
         if (peer->is_replica)
             (void)cake__store_remove(store, node_id);
