@@ -402,7 +402,7 @@ static void draw_limits(cake__consistent_run_t *run)
     if (draw_below(run, 3) == 0)
         run->policy = policies[draw_below(run, CAKE_COUNT_OF(policies))];
     run->kinds = run->policy != NULL ? run->kinds | evicting_kinds : run->kinds & ~evicting_kinds;
-    run->has_small_entries = draw_below(run, 3) == 0 &&
+    run->has_small_entries = draw_below(run, 3) != 0 &&
                              run->trial->options.steps * run->trial->plan.crowd <= SMALL_ENTRY_STEPS_MAX &&
                              run->trial->plan.latency_max_ns <= BULK_LATENCY_NS;
     run->bulks_left = 2;
