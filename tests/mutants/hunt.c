@@ -78,6 +78,9 @@ static const shape_t merging_splits = {{SMALL, FORCE(BUSY_NET | CAKE_SIM_LANE)},
 static const shape_t merging_calm = {{SMALL, FORCE(CAKE_SIM_DELAY | CAKE_SIM_LANE)}, cake_sim_merging_workload};
 static const shape_t consistent = {{GROUPS, .faults = ALL_FAULTS}, cake_sim_consistent_workload};
 static const shape_t sharded = {{GROUPS, .faults = ALL_FAULTS}, cake_sim_sharded_workload};
+/* Forced faults overlap during the whole run, so leaders change while requests are in flight. */
+static const shape_t consistent_storm = {{GROUPS, FORCE(BUSY_NET | CAKE_SIM_PAUSE)}, cake_sim_consistent_workload};
+static const shape_t sharded_storm = {{GROUPS, FORCE(BUSY_NET | CAKE_SIM_PAUSE)}, cake_sim_sharded_workload};
 static const shape_t operations = {{GROUPS, .faults = ALL_FAULTS}, cake_sim_operator_workload};
 static const shape_t sharded_store = {{.seconds = 30, .faults = ALL_FAULTS}, cake_sim_sharded_store_workload};
 static const shape_t catastrophe = {{.faults = CAKE_SIM_CATASTROPHE}, cake_sim_sharded_workload};
@@ -90,9 +93,9 @@ static const struct aim {
     const char *prefix;
     const shape_t *shapes[SHAPES_MAX];
 } aims[] = {
-    {"consistent-", {&consistent}},
-    {"group-", {&consistent}},
-    {"sharded-", {&sharded}},
+    {"consistent-", {&consistent_storm, &consistent}},
+    {"group-", {&consistent_storm, &consistent}},
+    {"sharded-", {&sharded_storm, &sharded}},
     {"operator-", {&operations}},
     {"keyspaces-", {&sharded_store}},
     {"catastrophe-store-", {&store_catastrophe}},

@@ -115,6 +115,31 @@ static void a_first_deadline_stays(void **state)
     all_end_at(&cluster, "value", extend(&cluster, 1, HOUR_MS));
 }
 
+/* Read repair stages one record without a sync session, and only a session can apply the extension again. */
+static void read_repair_declines_a_copy_that_would_undo_a_deadline(void **state)
+{
+    (void)state;
+    cluster_t cluster;
+    cake__held_t *keyspace;
+    cake__set_change_t *change;
+    cake__value_t value = {.key = cake__slice_str("a"), .value = cake__slice_str("value")};
+    cake_record_t copy;
+    cake_id_t id;
+    bool is_known;
+    open_without_3(&cluster, 3, 0, 800);
+    let_3_copy(&cluster);
+    const uint64_t deadline_ms = extend(&cluster, 1, HOUR_MS);
+    assert_int_equal(cake__key_id(value.key, &id), 0);
+    assert_int_equal(cake__keyspace_find(cluster.members[3].store, cake__slice_str("ks"), false, &keyspace), 0);
+    assert_true(cake_orswot_get(keyspace->set, &id, &copy));
+    assert_int_equal(cake__keyspace_find(cluster.members[1].store, cake__slice_str("ks"), false, &keyspace), 0);
+    assert_int_equal(cake__change_begin(keyspace->set, deadline_ms - HOUR_MS, &change), 0);
+    assert_int_equal(cake__stage_received(change, &copy, &value, 1, &is_known), 0);
+    assert_false(is_known);
+    cake__change_refuse(change);
+    all_end_at(&cluster, "value", deadline_ms);
+}
+
 /* The copy of a plain document does not say what it is of. */
 static void but_not_for_another_value(void **state)
 {
@@ -458,6 +483,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_first_deadline_stays),
+        cmocka_unit_test(read_repair_declines_a_copy_that_would_undo_a_deadline),
         cmocka_unit_test(but_not_for_another_value),
         cmocka_unit_test(nor_for_the_same_value_written_again),
         cmocka_unit_test(one_given_long_before_stays_where_others_have_deadlines),
