@@ -79,8 +79,10 @@ static const shape_t merging_calm = {{SMALL, FORCE(CAKE_SIM_DELAY | CAKE_SIM_LAN
 static const shape_t consistent = {{GROUPS, .faults = ALL_FAULTS}, cake_sim_consistent_workload};
 static const shape_t sharded = {{GROUPS, .faults = ALL_FAULTS}, cake_sim_sharded_workload};
 /* Forced faults overlap during the whole run, so leaders change while requests are in flight. */
-static const shape_t consistent_storm = {{GROUPS, FORCE(BUSY_NET | CAKE_SIM_PAUSE)}, cake_sim_consistent_workload};
-static const shape_t sharded_storm = {{GROUPS, FORCE(BUSY_NET | CAKE_SIM_PAUSE)}, cake_sim_sharded_workload};
+#define OUTAGES (CAKE_SIM_PARTITION | CAKE_SIM_CRASH | CAKE_SIM_PAUSE | CAKE_SIM_RESET)
+static const shape_t consistent_outages = {{GROUPS, FORCE(OUTAGES)}, cake_sim_consistent_workload};
+static const shape_t sharded_outages = {{GROUPS, FORCE(OUTAGES)}, cake_sim_sharded_workload};
+static const shape_t sharded_delays = {{GROUPS, FORCE(BUSY_NET | CAKE_SIM_PAUSE)}, cake_sim_sharded_workload};
 static const shape_t operations = {{GROUPS, .faults = ALL_FAULTS}, cake_sim_operator_workload};
 static const shape_t sharded_store = {{.seconds = 30, .faults = ALL_FAULTS}, cake_sim_sharded_store_workload};
 static const shape_t catastrophe = {{.faults = CAKE_SIM_CATASTROPHE}, cake_sim_sharded_workload};
@@ -93,9 +95,9 @@ static const struct aim {
     const char *prefix;
     const shape_t *shapes[SHAPES_MAX];
 } aims[] = {
-    {"consistent-", {&consistent_storm, &consistent}},
-    {"group-", {&consistent_storm, &consistent}},
-    {"sharded-", {&sharded_storm, &sharded}},
+    {"consistent-", {&consistent_outages, &consistent}},
+    {"group-", {&consistent_outages, &consistent}},
+    {"sharded-", {&sharded_delays, &sharded_outages, &sharded}},
     {"operator-", {&operations}},
     {"keyspaces-", {&sharded_store}},
     {"catastrophe-store-", {&store_catastrophe}},
