@@ -73,7 +73,7 @@ static bool is_failed(void *arg)
     }
     const uint64_t limit = EVENTS_PER_SECOND_MAX * trial->node_count;
     if (events - trial->second_events > limit && !trial->has_polling_storm)
-        trial->has_polling_storm = cake__waive_polling_storm(trial);
+        trial->has_polling_storm = cake__has_sharded_workload(trial) && cake__waive_polling_storm(trial);
     if (events - trial->second_events > (trial->has_polling_storm ? 2 * limit : limit))
         cake__violation(trial, "resources", "event storm: %llu events in one second",
                         (unsigned long long)(events - trial->second_events));

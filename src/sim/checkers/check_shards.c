@@ -48,8 +48,6 @@ void cake__trace_envelope(const cake__shard_t *shard, const cake__execution_t *e
 /* A shard has no queue, so a request that finds a key locked retries after a random delay of a few milliseconds. */
 bool cake__waive_polling_storm(const cake__trial_t *trial)
 {
-    if (!cake__has_sharded_workload(trial))
-        return false;
     const cake__consistent_run_t *run = trial->run;
     uint64_t polls = 0;
     CAKE__MEMBERS_FOR_EACH(node, trial)

@@ -250,6 +250,20 @@ static bool is_placed(cake__trial_t *trial, const cake__observed_shard_t *shard,
     return true;
 }
 
+void cake__expect_counts(const cake__trial_t *trial, cake__observed_space_t *space,
+                         const cake__planned_keyspace_t *counts)
+{
+    space->replicas = counts->replicas;
+    memset(space->quotas, 0, sizeof space->quotas);
+    for (const cake__quota_t *quota = counts->quotas; quota < counts->quotas + counts->quota_count; quota++) {
+        CAKE__MEMBERS_FOR_EACH(node, trial)
+        {
+            if (strcmp(node->data_center, quota->data_center) == 0)
+                space->quotas[node->center] = quota->replicas;
+        }
+    }
+}
+
 /* Takes the replica counts from the plan, and returns whether every change and every deletion has finished. */
 static bool have_changes_ended(cake__trial_t *trial, char *why, size_t size)
 {

@@ -52,20 +52,6 @@ void cake__draw_quotas(cake__trial_t *trial, unsigned least, cake_cluster_operat
     operation->data_center_count = count;
 }
 
-void cake__expect_counts(const cake__trial_t *trial, cake__observed_space_t *space,
-                         const cake__planned_keyspace_t *counts)
-{
-    space->replicas = counts->replicas;
-    memset(space->quotas, 0, sizeof space->quotas);
-    for (const cake__quota_t *quota = counts->quotas; quota < counts->quotas + counts->quota_count; quota++) {
-        CAKE__MEMBERS_FOR_EACH(node, trial)
-        {
-            if (strcmp(node->data_center, quota->data_center) == 0)
-                space->quotas[node->center] = quota->replicas;
-        }
-    }
-}
-
 void cake__keyspace_changes_prepare(cake__trial_t *trial)
 {
     trial->shards->has_changes = !cake__has_operator_workload(trial) && below(trial, CHANGES_ONE_IN) == 0;

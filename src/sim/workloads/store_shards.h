@@ -99,9 +99,6 @@ void cake__keyspace_changes_start(cake__trial_t *trial);
 /* In some runs with several data centers, replaces the operation's count with at least `least` replicas in `quotas`. */
 void cake__draw_quotas(cake__trial_t *trial, unsigned least, cake_cluster_operation_t *operation,
                        cake_data_center_replicas_t quotas[CAKE__SHARDED_CENTERS_MAX]);
-/* Makes the checker "placement" expect these counts. */
-void cake__expect_counts(const cake__trial_t *trial, cake__observed_space_t *space,
-                         const cake__planned_keyspace_t *counts);
 
 /* ---- keyspace_copy.c. Time passes in these functions, and they do nothing in other workloads. ---- */
 
@@ -152,6 +149,9 @@ bool cake__has_run_locally(const cake__op_t *op);
 
 /* ---- check_store_shards.c ---- */
 
+/* Makes the checker "placement" expect these counts. */
+void cake__expect_counts(const cake__trial_t *trial, cake__observed_space_t *space,
+                         const cake__planned_keyspace_t *counts);
 bool cake__do_local_quorums_hold(const cake__trial_t *trial, const cake__observed_shard_t *shard);
 /* Checks that an acknowledged write has reached its level in a layout that its voter has used. */
 void cake__check_shard_copies(cake__trial_t *trial, const cake__op_t *op);
