@@ -34,8 +34,12 @@ static void resolve_second_owner(bool is_abandoned)
     const order_t orders[] = {
         is_abandoned ? omit_from_plan(&disaster, number) : hand_out(&disaster, number, number, number, 1),
         hand_out(&disaster, number, heir, CAKE__HOME, 1), hand_out(&disaster, number, heir, heir, 1)};
+    for (int id = 1; id <= NODES; id++) /* Between the orders, the planner would add the omitted shard again. */
+        run_on(&disaster, id, stop_ticks, consistent_on(&disaster, id));
     for (size_t i = 0; i < CAKE_COUNT_OF(orders); i++)
         give_order(&disaster, orders[i]);
+    wait_ms(&disaster.site.test, 1000);
+    lose_nodes(&disaster, 0, true);
     assert_int_equal(cake_groups_drain(disaster.site.test.nodes[leader].groups, !is_abandoned), 0);
     assert_int_equal(cake_groups_drain(disaster.site.test.nodes[heir_leader].groups, !is_abandoned), 0);
     wait_ms(&disaster.site.test, 30000);
