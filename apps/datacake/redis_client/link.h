@@ -1,5 +1,5 @@
-/* link.h is a blocking connection to a Redis port, with TLS and a login. Every wait has a timeout,
- * which a signal does not change, and the owner of the address can end a wait earlier.
+/* link.h is a blocking connection to a Redis port, with TLS and a login. Every wait has a timeout, which a signal does
+ * not change, and the owner of the address can end a wait earlier.
  *
  * Replies are decoded by hiredis. The socket is not that of hiredis, which has no TLS in Debian 12. */
 #ifndef DATACAKE_APP_REDIS_CLIENT_LINK_H
