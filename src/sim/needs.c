@@ -17,6 +17,7 @@ static uint64_t node_bit(uint16_t id)
 
 static uint64_t all_nodes(const cake__trial_t *trial)
 {
+    CAKE_ASSERT(trial->node_count > 0);
     return UINT64_MAX >> (64 - trial->node_count);
 }
 

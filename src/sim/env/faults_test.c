@@ -19,7 +19,7 @@ static unsigned classes_of(const cake__world_t *world, uint32_t number, uint32_t
                                  ? cake__host_has_had_fault(host, fault, since_ns)
                                  : cake__link_has_had_fault(host, cake__world_host(world, other), fault, since_ns);
         assert_true(!has_had || cake__world_has_had_fault(world, fault, since_ns));
-        classes |= (unsigned)has_had << fault;
+        classes |= has_had ? 1u << (unsigned)fault : 0;
     }
     return classes;
 }

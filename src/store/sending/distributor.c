@@ -333,7 +333,7 @@ static flight_t *make_flight(cake__peer_t *peer, size_t *bytes)
         *bytes += unit->len;
         count++;
     }
-    flight_t *flight = cake__malloc(peer->store->alloc, sizeof *flight + count * sizeof flight->units[0]);
+    flight_t *flight = cake__malloc(peer->store->alloc, sizeof *flight + count * sizeof(cake__unit_t *));
     if (flight == NULL)
         return NULL;
     *flight = (flight_t){.peer = peer, .store = peer->store, .node_id = peer->node_id, .count = count};
