@@ -169,7 +169,7 @@ static void commands_behind_a_stuck_request_are_dropped_with_their_successors(vo
     forward_site_t *site = *state;
     stall_followers(site, true);
     say(&site->clients[1], "LPUSH jobs a b\r\n");
-    send_and_close(site, 1, "CLIENT REPLY OFF\r\nRPOP jobs\r\nMULTI\r\nRPOP jobs\r\nEXEC\r\n");
+    send_and_close(site, 1, "CLIENT REPLY OFF\r\nRPOP jobs\r\nCLIENT SETNAME a\r\nMULTI\r\nRPOP jobs\r\nEXEC\r\n");
     wait_ms(&site->base.test, 1100);
     stall_followers(site, false);
     assert_heard(&site->clients[1], ":2\r\n");

@@ -100,6 +100,14 @@ static void erase_row(const disaster_t *disaster, int id, const char *keyspace, 
     assert_int_equal(storage->ops->write(storage, &(cake_batch_t){.writes = &write, .write_count = 1}), 0);
 }
 
+static void move_voters_to(disaster_t *disaster, unsigned nodes)
+{
+    char digits[NODES + 1] = "";
+    for (size_t count = 0; nodes != 0; nodes &= nodes - 1)
+        digits[count++] = (char)('0' + first_of(nodes));
+    assert_int_equal(change_to(&disaster->site.test.voting, 1, digits), 0);
+}
+
 /* The nodes of version 0.4.0 have no records either. Only the shards then know their buckets, and the new home group
  * does not know that it has a predecessor. */
 static void a_new_home_group_serves_no_key_before_the_shards_have_reported(void **state)
@@ -107,15 +115,20 @@ static void a_new_home_group_serves_no_key_before_the_shards_have_reported(void 
     disaster_t disaster;
     open_disaster(&disaster);
     const unsigned survivors = disaster.live & ~disaster.holders[CAKE__HOME];
+    move_voters_to(&disaster, disaster.holders[CAKE__HOME]); /* No survivor has the register that names the group. */
     fill_catalog(&disaster);
     wait_ms(&disaster.site.test, 5000); /* The catalog reaches all shards. */
     crash_nodes(&disaster, disaster.live);
     for (int id = 1; id <= NODES; id++)
         erase_row(&disaster, id, CAKE__OWNERS_ROW, S(CAKE__OWNERS_ROW));
     start_nodes(&disaster, survivors);
+    for (int id = 1; id <= NODES; id++) { /* A former member may still have the home group in its log. */
+        if ((survivors >> id & 1) != 0 && redis_group_on(&disaster.site, id)->id != 0)
+            crash_nodes(&disaster, 1u << id);
+    }
     wait_ms(&disaster.site.test, DEATH_MS);
-    count_during_recovery(&disaster, survivors);
-    assert_keys(&disaster, survivors);
+    count_during_recovery(&disaster, disaster.live);
+    assert_keys(&disaster, disaster.live);
     assert_catalog_spreads(&disaster);
     test_close(&disaster.site.test);
 }
