@@ -25,6 +25,7 @@ typedef struct {
     bool is_done;
     bool was_applied;    /* The node had all effects that the latest result includes. */
     size_t count;        /* So many units have their replies. */
+    size_t uncertain;    /* So many units have failed with an unknown outcome. */
     size_t largest;      /* The largest result has this many bytes. */
     char replies[16384]; /* Each reply has its first bytes here without line breaks, and then a semicolon. */
     char traces[16384];  /* Each reply has the names of its traced commands here, and then a semicolon. */
@@ -131,6 +132,7 @@ static inline void take_routed_replies(int err, cake_slice_t bytes, void *arg)
         cake__reader_t entries = cake__reader(trace.data, trace.len);
         append_text(pipeline->replies, sizeof pipeline->replies, *(const char *)reply.data == 0 ? S("failed") : reply,
                     ';');
+        pipeline->uncertain += memcmp(reply.data, (uint8_t[]){0, (uint8_t)-CAKE_EUNCERTAIN}, 2) == 0;
         for (cake__traced_t traced; cake__trace_next(pipeline->consistent->context, &entries, &traced);)
             append_text(pipeline->traces, sizeof pipeline->traces, traced.name, ' ');
         append_text(pipeline->traces, sizeof pipeline->traces, S(""), ';');

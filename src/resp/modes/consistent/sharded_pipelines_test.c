@@ -414,6 +414,7 @@ static void a_bundle_with_an_unknown_outcome_is_not_sent_again(void **state)
     assert_true(pipeline->is_done);
     site.test.nodes[2].wal.refusing.err = site.test.nodes[3].wal.refusing.err = 0;
     wait_ms(&site.test, 15000);
+    assert_int_equal(pipeline->uncertain, 2);
     assert_replies(&site, pipeline, "failed;failed;");
     (void)finish_pipeline(&site, read);
     assert_null(strstr(read->replies, "$12"));
