@@ -80,7 +80,7 @@ static unsigned find_causes(const cake__needs_t *needs, unsigned wanted, unsigne
             continue;
         const unsigned causes = causes_near_node(needs, trial->nodes[i]) & wanted;
         decisive |= (needs->essential >> i & 1) != 0 ? causes : 0;
-        /* Once a clock that was a day ahead is corrected, its timestamps reach all replicas, and outrun their writes. */
+        /* After a clock that was a day ahead is corrected, its timestamps outrun the writes of all replicas. */
         decisive |= trial->was_tomorrow ? causes & CAKE__BY_CLOCK : 0;
         const unsigned of_replica = causes | (has_retired(trial->nodes[i]) ? wanted & CAKE__BY_HOST : 0);
         of_replicas |= of_replica;
