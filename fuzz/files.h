@@ -33,12 +33,11 @@ static inline void write_file(const char *dir, const char *name, cake_slice_t by
 /* Returns the bytes up to the first zero byte, in a block of exactly that size. The caller frees the block. */
 static inline char *string_of(cake_slice_t bytes)
 {
-    const char *zero = bytes.len == 0 ? NULL : memchr(bytes.data, 0, bytes.len);
-    const size_t len = zero == NULL ? bytes.len : (size_t)(zero - (const char *)bytes.data);
+    const char *data = bytes.data == NULL ? "" : bytes.data, *zero = memchr(data, 0, bytes.len);
+    const size_t len = zero == NULL ? bytes.len : (size_t)(zero - data);
     char *string = calloc(len + 1, 1); /* ASan's strict_string_checks rejects strndup on unterminated bytes. */
     CAKE_ASSERT(string != NULL);
-    if (len > 0)
-        memcpy(string, bytes.data, len);
+    memcpy(string, data, len);
     return string;
 }
 
