@@ -256,11 +256,43 @@ static void recover_through(int coordinator)
     close_all(&voting, disks);
 }
 
-/* Node 3 is neither a replica nor the planner, so it has no other reason to ask the nodes for their plans. */
 static void a_recovery_through_any_node_ends_when_all_nodes_serve(void **state)
 {
     for (int id = 1; id <= 6; id++)
         recover_through(id);
+}
+
+static void store_result(int err, const cake_cluster_outcome_t *outcome, void *result)
+{
+    *(int *)result = err;
+}
+
+static bool is_confirmed(void *store)
+{
+    return ((cake_store_t *)store)->sharding->shards[0]->layout.loss_ms != 0;
+}
+
+/* Nodes 2 and 3 share no shard. While their link is cut, node 3 misses that node 2 has received the new plan. */
+static void a_recovery_asks_again_for_a_plan_version_that_it_has_missed(void **state)
+{
+    voting_t voting = {0};
+    cake_storage_t *disks[2] = {0};
+    const cake_cluster_operation_t operation = {sizeof operation, CAKE_CLUSTER_RECOVER, .confirm = true,
+                                                .timeout_ms = 60000};
+    int result = 1;
+    open_shard(&voting, 3);
+    swap_disks(&voting, disks);
+    cake__world_t *world = voting.cluster.world;
+    assert_int_equal(cake_cluster_operate_async(node_at(&voting, 3), &operation, store_result, &result), 0);
+    assert_true(cake__world_run_until(world, is_confirmed, store_at(&voting, 3),
+                                      cake__world_now_ns(world) + 30000 * CAKE_NS_PER_MS));
+    cake__world_cut_both(world, 2, 3, true);
+    pass_ms(&voting, 15000);
+    assert_int_equal(result, 1);
+    cake__world_heal(world);
+    pass_ms(&voting, 15000);
+    assert_int_equal(result, 0);
+    close_all(&voting, disks);
 }
 
 static void a_write_quorum_that_returns_needs_no_confirmation(void **state)
@@ -609,6 +641,7 @@ int main(void)
         cmocka_unit_test(a_lost_shard_continues_when_its_disks_return),
         cmocka_unit_test(a_shard_without_a_write_quorum_waits_for_a_confirmation),
         cmocka_unit_test(a_recovery_through_any_node_ends_when_all_nodes_serve),
+        cmocka_unit_test(a_recovery_asks_again_for_a_plan_version_that_it_has_missed),
         cmocka_unit_test(a_write_quorum_that_returns_needs_no_confirmation),
         cmocka_unit_test(a_confirmed_shard_continues_when_its_survivor_returns),
         cmocka_unit_test(the_removal_of_a_majority_is_reported),
