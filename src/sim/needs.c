@@ -10,11 +10,6 @@
 #define RESUMPTION_NS      (2 * CAKE__SECOND_NS)
 #define RESUMPTION_FLIGHTS 24u
 
-static uint64_t node_bit(uint16_t id)
-{
-    return UINT64_C(1) << (id - 1);
-}
-
 static uint64_t all_nodes(const cake__trial_t *trial)
 {
     CAKE_ASSERT(trial->node_count > 0);
@@ -51,7 +46,7 @@ cake__needs_t cake__needs_of_node(const cake__trial_node_t *node, uint64_t sent_
 
 cake__needs_t cake__needs_of_call(const cake__trial_node_t *node, uint64_t sent_ns, uint16_t callee)
 {
-    return (cake__needs_t){.node = node, .sent_ns = sent_ns, .essential = node_bit(callee)};
+    return (cake__needs_t){.node = node, .sent_ns = sent_ns, .essential = cake__node_bit(callee)};
 }
 
 /* ---- The store --------------------------------------------------------------------------------------------------- */
@@ -68,7 +63,7 @@ static uint64_t replicas_of_shards(const cake__needs_t *needs, uint32_t keyspace
             continue;
         nodes |= shard->layout.count == 0 ? all_nodes(trial) : recent_nodes(needs, shard->voter_until_ns);
         for (unsigned i = 0; i < shard->layout.count; i++)
-            nodes |= node_bit(shard->layout.members[i].node_id);
+            nodes |= cake__node_bit(shard->layout.members[i].node_id);
     }
     return nodes;
 }
@@ -120,7 +115,7 @@ static void add_registers(cake__needs_t *needs)
     needs->essential |= acceptors->count == 0 ? all_nodes(needs->node->trial) : 0;
     for (size_t i = 0; i < acceptors->count; i++) {
         for (unsigned voter = 0; voter < acceptors->seen[i].count; voter++)
-            needs->essential |= node_bit(acceptors->seen[i].voters[voter].node_id);
+            needs->essential |= cake__node_bit(acceptors->seen[i].voters[voter].node_id);
     }
 }
 
@@ -136,7 +131,7 @@ static void add_group(cake__needs_t *needs, const cake__observed_group_t *group)
 {
     if (group->voters.nodes == 0) /* The group has had no leader yet. */
         needs->essential = all_nodes(needs->node->trial);
-    if ((group->voters.nodes & node_bit(needs->node->id)) == 0)
+    if ((group->voters.nodes & cake__node_bit(needs->node->id)) == 0)
         add_registers(needs);
     needs->essential |= group->essential.nodes | recent_nodes(needs, group->essential.until_ns);
     needs->replicas |= group->voters.nodes | recent_nodes(needs, group->voters.until_ns);

@@ -9,6 +9,11 @@
 
 struct cake__observed_group;
 
+static inline uint64_t cake__node_bit(uint16_t id)
+{
+    return UINT64_C(1) << (id - 1);
+}
+
 typedef struct cake__needs {
     const cake__trial_node_t *node; /* The client has sent the request to this node. */
     const cake__host_t *client;     /* The pointer is NULL if the client runs in the node, which may call itself. */

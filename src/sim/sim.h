@@ -206,7 +206,7 @@ struct cake__trial_node {
     bool is_paused, is_slow, has_lost_disk;
     bool is_out_of_service; /* An operator has stopped or removed the node, so nothing restarts or checks it. */
     bool had_duplicate;     /* A second process has had the ID of this node. */
-    bool lacks_data;        /* The node was removed while it was down, or a catastrophe has damaged its log. */
+    bool lacks_data;        /* The cluster has lost this node's data, by a removal or by a damaged log. */
     bool is_drained;        /* An operator has begun to remove the node while it was running. */
     uint64_t settled_ns; /* At this time, a procedure has removed the node or replaced its disk. It is 0 until then. */
     /* This is the number of client operations that had begun before the node last lost its disk. */

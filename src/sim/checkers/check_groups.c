@@ -10,11 +10,6 @@
 
 #define IDLE_NS (2 * CAKE__SECOND_NS)
 
-static uint64_t node_bit(uint16_t id)
-{
-    return UINT64_C(1) << (id - 1);
-}
-
 static cake__observed_group_t *group_of(cake__list_t *link)
 {
     return CAKE_CONTAINER_OF(link, cake__observed_group_t, link);
@@ -63,7 +58,7 @@ static uint64_t voting_nodes(const cake_group_state_t *state)
 {
     uint64_t nodes = 0;
     for (size_t i = 0; i < state->member_count; i++)
-        nodes |= state->members[i].is_voter ? node_bit(state->members[i].node_id) : 0;
+        nodes |= state->members[i].is_voter ? cake__node_bit(state->members[i].node_id) : 0;
     return nodes;
 }
 
@@ -126,7 +121,7 @@ static uint64_t find_essential_nodes(const cake__trial_node_t *node, const char 
     for (size_t set = 0; set < CAKE_COUNT_OF(sets); set++) {
         uint64_t nodes = 0;
         for (unsigned i = 0; i < config->count; i++)
-            nodes |= (sets[set] & cake__raft_bit(i)) != 0 ? node_bit(cake__raft_node_of(config->members[i].id)) : 0;
+            nodes |= (sets[set] & cake__raft_bit(i)) != 0 ? cake__node_bit(cake__raft_node_of(config->members[i].id)) : 0;
         essential |= __builtin_popcountll(nodes) <= 2 ? nodes : 0;
     }
     return essential;
@@ -141,7 +136,7 @@ static void on_replica(const cake_group_state_t *state, void *arg)
     if (state->incarnation > group->incarnation)
         start_incarnation(group, state->incarnation);
     if (state->incarnation < group->incarnation) {
-        group->outdated_holders |= node_bit(node->id);
+        group->outdated_holders |= cake__node_bit(node->id);
         return;
     }
     check_identity(node, group, state);
@@ -152,7 +147,7 @@ static void on_replica(const cake_group_state_t *state, void *arg)
         trace_replica(node, state);
     *previous = *state;
     previous->name = previous->kind = previous->why = NULL;
-    group->holders |= node_bit(node->id);
+    group->holders |= cake__node_bit(node->id);
     if (state->term >= group->rescued_term)
         group->commit_index = cake__max_u64(group->commit_index, state->commit_index);
     const uint64_t essential = find_essential_nodes(node, state->name), now_ns = cake__world_now_ns(node->trial->world);
@@ -160,7 +155,7 @@ static void on_replica(const cake_group_state_t *state, void *arg)
     if (state->leader == node->id && state->term >= group->leader_term) {
         group->leader_term = state->term;
         cake__role_assign(&group->voters, voters, now_ns);
-        cake__role_assign(&group->essential, essential | node_bit(node->id), now_ns);
+        cake__role_assign(&group->essential, essential | cake__node_bit(node->id), now_ns);
     }
     if (state->leader != 0)
         check_leader(node->trial, group, state);
@@ -170,8 +165,8 @@ void cake__observe_groups(cake__trial_node_t *node)
 {
     CAKE_LIST_FOR_EACH(link, &node->trial->groups->observed)
     {
-        group_of(link)->holders &= ~node_bit(node->id);
-        group_of(link)->outdated_holders &= ~node_bit(node->id);
+        group_of(link)->holders &= ~cake__node_bit(node->id);
+        group_of(link)->outdated_holders &= ~cake__node_bit(node->id);
     }
     if (!node->is_out_of_service)
         (void)cake_groups_list(node->group_host->groups, on_replica, node);
@@ -217,8 +212,8 @@ static const char *find_replica_problem(const cake__observed_group_t *group, con
                                         uint16_t id)
 {
     const cake_group_state_t *state = &group->states[id - 1];
-    const bool is_voter = (voting_nodes(leader) & node_bit(id)) != 0;
-    if ((group->holders & node_bit(id)) == 0)
+    const bool is_voter = (voting_nodes(leader) & cake__node_bit(id)) != 0;
+    if ((group->holders & cake__node_bit(id)) == 0)
         return is_voter ? "is missing" : NULL;
     if (!is_voter)
         return "exists, but is not a voter";
@@ -233,7 +228,7 @@ static const char *find_replica_problem(const cake__observed_group_t *group, con
  * if its node crashes first. */
 static bool has_stored_commits(const cake__trial_node_t *node, const cake__observed_group_t *observed)
 {
-    if ((observed->holders & node_bit(node->id)) == 0)
+    if ((observed->holders & cake__node_bit(node->id)) == 0)
         return true;
     CAKE__GROUPS_FOR_EACH(group, node->group_host->groups)
     {

@@ -86,11 +86,6 @@ typedef struct cake__catastrophe {
     uint32_t ordering_starts[CAKE__TRIAL_NODES_MAX];
 } cake__catastrophe_t;
 
-static inline uint64_t cake__node_bit(uint16_t node_id)
-{
-    return UINT64_C(1) << (node_id - 1);
-}
-
 static inline bool cake__is_database_witness(unsigned witness)
 {
     return witness < CAKE__DATABASE_WITNESSES;

@@ -551,12 +551,7 @@ static void dial(void *arg)
 {
     static const cake_stream_handlers_t handlers = {on_connect, on_buffer, on_read, on_written, on_closed};
     cake__pipeline_t *pipeline = arg;
-    cake_addr_t addr;
-    cake__host_addr(pipeline->node->host, CAKE__REDIS_PORT, &addr);
-    int err = CAKE_ENOMEM;
-    while (err == CAKE_ENOMEM) /* Allocations also fail on the client's host, which says nothing about the cluster. */
-        err = env_of(pipeline)->ops->connect(env_of(pipeline), &addr, &handlers, pipeline, &pipeline->stream);
-    if (err != 0)
+    if (cake__dial_redis(env_of(pipeline), pipeline->node, &handlers, pipeline, &pipeline->stream) != 0)
         on_closed(pipeline);
 }
 

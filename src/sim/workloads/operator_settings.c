@@ -64,7 +64,7 @@ typedef struct cake__trial_settings {
     copy_t history;
     size_t firm_len;           /* This prefix of the history must survive. The rest consists of losable changes. */
     uint32_t losable_end;      /* The changes with lower numbers were sent before the latest loss. */
-    size_t kept_len;           /* That loss has kept this prefix of the history. */
+    size_t kept_len;           /* This prefix of the history has survived the latest loss. */
     bool is_restoring;         /* A backup has begun, and the cluster will be restored from it. */
     size_t backup_len;         /* That backup has this prefix of the history. */
     bool are_operators_paused; /* The last change has no competitor. */

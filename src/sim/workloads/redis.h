@@ -99,6 +99,9 @@ typedef struct cake__answer {
     cake_slice_t text;
 } cake__answer_t;
 
+/* Connects a client in the given environment to the Redis port of a node. */
+int cake__dial_redis(cake_env_t *env, const cake__trial_node_t *node, const cake_stream_handlers_t *handlers, void *arg,
+                     cake_stream_t **stream);
 /* Appends a command in RESP. Spaces separate its words. */
 void cake__put_redis_command(cake__buf_t *out, const char *line);
 cake__talk_t *cake__talk_new(cake__trial_node_t *node);

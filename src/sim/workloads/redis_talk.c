@@ -200,16 +200,22 @@ static void on_closed(void *arg)
         end(talk);
 }
 
+int cake__dial_redis(cake_env_t *env, const cake__trial_node_t *node, const cake_stream_handlers_t *handlers, void *arg,
+                     cake_stream_t **stream)
+{
+    cake_addr_t addr;
+    cake__host_addr(node->host, CAKE__REDIS_PORT, &addr);
+    int err = CAKE_ENOMEM;
+    while (err == CAKE_ENOMEM) /* Allocations also fail on the client's host, which says nothing about the cluster. */
+        err = env->ops->connect(env, &addr, handlers, arg, stream);
+    return err;
+}
+
 static void dial(void *arg)
 {
     static const cake_stream_handlers_t handlers = {on_connect, on_buffer, on_read, on_written, on_closed};
     cake__talk_t *talk = arg;
-    cake_addr_t addr;
-    cake__host_addr(talk->node->host, CAKE__REDIS_PORT, &addr);
-    int err = CAKE_ENOMEM;
-    while (err == CAKE_ENOMEM) /* Allocations also fail on the client's host, which says nothing about the cluster. */
-        err = env_of(talk)->ops->connect(env_of(talk), &addr, &handlers, talk, &talk->stream);
-    if (err != 0)
+    if (cake__dial_redis(env_of(talk), talk->node, &handlers, talk, &talk->stream) != 0)
         on_closed(talk);
 }
 
