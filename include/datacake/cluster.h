@@ -97,6 +97,10 @@ typedef struct cake_cluster_operation {
     const cake_data_center_replicas_t *data_centers;
     /* This is the number of data centers. Default: 0, with which the replicas spread over all data centers. */
     size_t data_center_count;
+    /* A recovery and the removal of a stopped node first list their losses, with a token of 8 hexadecimal digits.
+     * confirm accepts only the losses of the listing with this token, and otherwise needs confirm again. Default: the
+     * latest listing of the last hour, or any losses if there is no such listing. */
+    uint32_t token;
 } cake_cluster_operation_t;
 
 /* This macro initializes a cake_cluster_operation_t. */

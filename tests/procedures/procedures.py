@@ -264,10 +264,20 @@ class Operator:
                 for client in self.load.clients:
                     client.roll_back(stored if client is self.load.documents else 0, client.attempted)
             self.settings.pop("maxmemory", None)  # The surviving replica of the database may lack the last change.
-            text, = blocks("nodes", "Recover from a lost quorum")
-            succeeded(self.attempt_with_interruption(self.machines[0], text, self.machines))
+            self.confirm_recovery()
         if self.random.random() < 0.5:
             self.bring_back(self.random.choice(lost))
+
+    def confirm_recovery(self) -> None:
+        """An interrupted recovery may have changed the losses, and the command then prints another listing."""
+        text, = blocks("nodes", "Recover from a lost quorum")
+        outcome = self.attempt(self.machines[0], "datacake recover")
+        assert outcome.status == 2, outcome
+        for _ in range(2):
+            if outcome.status == 2:
+                token, = re.findall(r"The token of this listing is (\w+)", outcome.output)
+                outcome = self.attempt_with_interruption(self.machines[0], text.replace("TOKEN", token), self.machines)
+        succeeded(outcome)
 
     def bring_back(self, lost: Machine) -> None:
         """A node that returns after a recovery must say why it does not serve, and must not disturb the cluster."""

@@ -224,13 +224,28 @@ static int forget_on_old_node(const args_t *args)
     return status;
 }
 
+/* The token of a listing is the operand at this position, so that the command reads --confirm TOKEN. */
+static int read_token(const args_t *args, size_t position, const char **token)
+{
+    *token = args->operand_count > position ? args->operands[position] : NULL;
+    if (*token == NULL || (parse_token(*token) != 0 && args_has(args, "confirm")))
+        return 0;
+    return fail(
+        args, EXIT_USAGE,
+        "too many arguments; only the token of a listing, which has 8 hexadecimal digits, may follow --confirm");
+}
+
 static int run_forget(const args_t *args)
 {
     const bool drains = args_has(args, "drain");
     uint64_t id;
     if (parse_number(args->operands[0], 1, UINT16_MAX, &id) != 0)
         return fail(args, EXIT_USAGE, "the node ID must be a number from 1 to 65535, not \"%s\"", args->operands[0]);
-    json_t *body = json_pack("{s:i,s:b,s:b}", "node", (int)id, "drain", drains, "confirm", args_has(args, "confirm"));
+    const char *token;
+    if (read_token(args, 1, &token) != 0)
+        return EXIT_USAGE;
+    json_t *body = json_pack("{s:i,s:b,s:b,s:s*}", "node", (int)id, "drain", drains, "confirm",
+                             args_has(args, "confirm"), "token", token);
     return run_operation(args, "/cluster/forget?progress=1", body, drains ? NULL : forget_on_old_node);
 }
 
@@ -252,8 +267,11 @@ static int run_recover(const args_t *args)
     const char *keep = args_value(args, "keep", NULL);
     if (keep != NULL && parse_group_id(keep) == 0)
         return fail(args, EXIT_USAGE, "--keep must be the 16 hexadecimal digits of a group's ID, not \"%s\"", keep);
-    return run_operation(args, "/cluster/recover?progress=1",
-                         json_pack("{s:s*,s:b}", "keep", keep, "confirm", args_has(args, "confirm")), NULL);
+    const char *token;
+    if (read_token(args, 0, &token) != 0)
+        return EXIT_USAGE;
+    json_t *body = json_pack("{s:s*,s:b,s:s*}", "keep", keep, "confirm", args_has(args, "confirm"), "token", token);
+    return run_operation(args, "/cluster/recover?progress=1", body, NULL);
 }
 
 /* Returns the value of --replicas as a number, or as an object for "east=3,west=3". Returns NULL after a message. */
@@ -347,7 +365,8 @@ static const flag_t forget_flags[] = {
     {"drain", NULL, "Removes a running node, after it has handed over its votes, its shards and its queued writes."},
     {"confirm", NULL,
      "Shrinks the quorums if no other node can take over the votes or shards, and accepts the loss of a shard's last "
-     "copy or majority. With --drain, it also accepts the risk that a node fills up, but not a certain lack of room."},
+     "copy or majority. A listing limits that loss, as for datacake recover. With --drain, it also accepts the risk "
+     "that a node fills up, but not a certain lack of room."},
     OPERATION_FLAGS,
     {NULL, NULL, NULL},
 };
@@ -359,7 +378,9 @@ static const flag_t replicas_flags[] = {
 };
 
 static const flag_t recover_flags[] = {
-    {"confirm", NULL, "Accepts the listed losses, and recovers the cluster."},
+    {"confirm", NULL,
+     "Recovers the cluster if the listing with this TOKEN has all of its losses. Without a TOKEN, the latest listing "
+     "of the last hour counts. If there is none, any loss is accepted."},
     {"keep", "ID", "Ends a split of a group by keeping the side with this ID."},
     OPERATION_FLAGS,
     {NULL, NULL, NULL},
@@ -390,9 +411,9 @@ const command_t wait_command = {
 
 const command_t forget_command = {
     .name = "forget",
-    .operands = "NODE_ID",
+    .operands = "NODE_ID [--confirm [TOKEN]]",
     .least = 1,
-    .most = 1,
+    .most = 2,
     .summary = "remove (decommission) a node, and move its votes and shards to other nodes",
     .details = "The node must be stopped, unless you add --drain. If the command is interrupted, repeat it.",
     .flags = forget_flags,
@@ -412,7 +433,8 @@ const command_t replicas_command = {
 
 const command_t recover_command = {
     .name = "recover",
-    .operands = "",
+    .operands = "[--confirm [TOKEN]]",
+    .most = 1,
     .summary = "continue a cluster on its surviving nodes after a majority has been lost",
     .details = "Without --confirm, the command lists the lost nodes and the possible losses, and changes nothing. If\n"
                "the command is interrupted, repeat it.",

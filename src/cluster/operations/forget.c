@@ -5,6 +5,7 @@
  * and says what to do next. A running node is drained only if its votes can move, or if they may end. */
 #include "cluster/operations/drain_room.h"
 #include "cluster/operations/intent.h"
+#include "cluster/operations/listing.h"
 #include "cluster/operations/roll.h"
 #include "cluster/operations/shard_removal.h"
 #include "group/group.h"
@@ -195,6 +196,7 @@ static bool has_new_confirmation(const cake__operation_t *operation, const cake_
 
 static int say_removed(cake__operation_t *operation)
 {
+    cake__loss_list_retire(operation);
     return cake__operation_say(operation, 0, "node %u was removed from the cluster", operation->request.node_id);
 }
 
@@ -263,6 +265,31 @@ static bool may_have_shards(const cake_store_t *store)
     return store != NULL && (store->sharding->version != 0 || cake__join_is_outside(store));
 }
 
+static void list_losses(cake__operation_t *operation)
+{
+    (void)cake__shards_say_missing_reports(operation);
+    (void)cake__shards_say_losses(operation, operation->request.node_id);
+}
+
+static bool are_losses_accepted(cake__operation_t *operation)
+{
+    const uint16_t node_id = operation->request.node_id;
+    cake__loss_list_check(operation, list_losses);
+    const bool lacks_reports = cake__shards_say_missing_reports(operation);
+    const bool has_losses = cake__shards_say_losses(operation, node_id);
+    if (operation->request.confirm || !(has_losses || lacks_reports))
+        return true;
+    cake__loss_list_publish(operation);
+    if (has_losses)
+        (void)cake__operation_say(
+            operation, 0,
+            "shards depend on node %u; start the node and add --drain, or repeat with --confirm to accept the loss",
+            node_id);
+    else
+        (void)cake__operation_say(operation, 0, "to remove node %u despite that risk, repeat with --confirm", node_id);
+    return false;
+}
+
 static int remove_stopped(cake__operation_t *operation)
 {
     removal_t *removal = operation->state;
@@ -273,18 +300,8 @@ static int remove_stopped(cake__operation_t *operation)
         return CAKE__OPERATION_WAITS;
     if (!removal->is_removed && !is_known(operation, peer))
         return cake__operation_say(operation, CAKE_ENOTFOUND, "there is no such replica");
-    const bool lacks_reports = !removal->is_removed && cake__shards_say_missing_reports(operation);
-    if (!removal->is_removed && cake__shards_say_losses(operation, node_id) && !operation->request.confirm) {
-        (void)cake__operation_say(
-            operation, 0,
-            "shards depend on node %u; start the node and add --drain, or repeat with --confirm to accept the loss",
-            node_id);
+    if (!removal->is_removed && !are_losses_accepted(operation))
         return cake__operation_ask_to_confirm(operation);
-    }
-    if (lacks_reports && !operation->request.confirm) {
-        (void)cake__operation_say(operation, 0, "to remove node %u despite that risk, repeat with --confirm", node_id);
-        return cake__operation_ask_to_confirm(operation);
-    }
     removal->is_removed = true;
     if (peer != NULL && peer->length == 0)
         (void)cake__store_remove(store, node_id); /* A member that never joined blocks a bootstrap too. */

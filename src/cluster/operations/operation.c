@@ -39,6 +39,8 @@ int cake__operation_say(cake__operation_t *operation, int result, const char *fo
 {
     char line[CAKE__OPERATION_LINE_MAX], *message = operation->outcome.message;
     va_list arguments;
+    if (operation->is_silent)
+        return result;
     va_start(arguments, format);
     (void)vsnprintf(line, sizeof line, format, arguments);
     va_end(arguments);
@@ -105,6 +107,7 @@ static void finish(cake__operation_t *operation)
     if (operation->result != 0 && operation->outcome.message[0] == 0)
         cake__operation_say(operation, 0, "%s", cake_strerror(operation->result));
     operation->fn(operation->result, &operation->outcome, operation->arg);
+    cake__buf_free(&operation->losses);
     cake__free(all->node->alloc, operation);
     all->count--;
     stop_if_idle(all);
@@ -292,6 +295,7 @@ static int start_operation(void *arg)
         .action = action,
         .tick = CAKE_TIMER_INIT(on_tick, operation),
         .deadline_ns = cake__deadline_ns(node->env, request.timeout_ms != 0 ? request.timeout_ms : DEFAULT_TIMEOUT_MS),
+        .losses.alloc = node->alloc,
         .result = CAKE__OPERATION_WAITS,
         .outcome = CAKE_CLUSTER_OUTCOME_INIT,
         .fn = start->fn,

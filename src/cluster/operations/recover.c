@@ -1,6 +1,7 @@
 /* recover.c runs the steps of a recovery in the order that recover.h describes. */
 #include "cluster/operations/recover.h"
 
+#include "cluster/operations/listing.h"
 #include "cluster/operations/sentence.h"
 #include "cluster/shard_port.h"
 #include "cluster/operations/shard_removal.h"
@@ -47,8 +48,10 @@ static bool is_live(const cake_node_t *node, uint16_t node_id)
 static void note_lost(const cake_node_t *node, uint16_t node_id, damage_t *damage)
 {
     cake__node_list_add(damage->lost, node_id);
-    if (damage->sentence != NULL)
+    if (damage->sentence != NULL) {
         cake__sentence_add(damage->sentence, "%u", node_id);
+        cake__loss_list_add(damage->sentence->operation, CAKE__LOSS_NODE, "", node_id);
+    }
     if (cake__node_told(node, node_id) == NULL)
         damage->unseen = node_id;
 }
@@ -234,15 +237,28 @@ static void describe_losses(cake__operation_t *operation, const damage_t *damage
 {
     describe_nodes(operation);
     (void)cake__shards_say_losses(operation, 0);
-    if (damage->are_registers_stuck || damage->has_no_voters)
-        cake__operation_say(
-            operation, 0, "%s",
-            has_surviving_voter(operation->parts.registers)
-                ? "Registers and locks would continue with the surviving voters. Their latest changes could be lost. "
-                  "So could any consistent database or group without a replica on a live node, even if this list does "
-                  "not name it."
-                : "Registers and locks would start again empty, because no voter has survived. So would any consistent "
-                  "database or group without a replica on a live node.");
+    if (!damage->are_registers_stuck && !damage->has_no_voters)
+        return;
+    const bool has_survivor = has_surviving_voter(operation->parts.registers);
+    cake__loss_list_add(operation, CAKE__LOSS_REGISTERS, "", has_survivor);
+    cake__operation_say(operation, 0, "%s",
+                        has_survivor
+                            ? "Registers and locks would continue with the surviving voters. Their latest changes "
+                              "could be lost. So could any consistent database or group without a replica on a live "
+                              "node, even if this list does not name it."
+                            : "Registers and locks would start again empty, because no voter has survived. So would "
+                              "any consistent database or group without a replica on a live node.");
+}
+
+static void list_losses(cake__operation_t *operation)
+{
+    const damage_t damage = assess(operation);
+    (void)cake__shards_say_missing_reports(operation);
+    if (has_lost_majority(operation, &damage))
+        describe_losses(operation, &damage);
+    else
+        cake__shards_say_lost(operation);
+    cake__recovery_describe_plan(operation);
 }
 
 static int finish_without_change(cake__operation_t *operation, const damage_t *damage)
@@ -334,25 +350,25 @@ static int plan(cake__operation_t *operation)
     if (!needs_fence && damage.do_joins_stall && operation->request.keep_id == 0 &&
         cake__shards_are_lost(&operation->parts))
         return refuse_stalled_joins(operation, &damage);
-    const bool lacks_reports = cake__shards_say_missing_reports(operation);
-    if (!needs_fence)
-        cake__shards_say_lost(operation);
     if (!needs_fence && count_missing_groups(&damage) + damage.needs[CAKE__NEEDS_KEEP] == 0 &&
         damage.shards.to_repair + damage.shards.unresponsive == 0 && !cake__shards_are_lost(&operation->parts)) {
+        const bool lacks_reports = cake__shards_say_missing_reports(operation);
         if (damage.needs[CAKE__NEEDS_CHOICE] == 0 && !lacks_reports)
             return finish_without_change(operation, &damage);
         cake__recovery_describe_plan(operation);
         return cake__operation_say(operation, CAKE_ECONFLICT, "Nothing has been changed.");
     }
+    cake__loss_list_check(operation, list_losses);
     if (!operation->request.confirm) {
-        if (needs_fence)
-            describe_losses(operation, &damage);
-        cake__recovery_describe_plan(operation);
+        list_losses(operation);
+        cake__loss_list_publish(operation);
         cake__operation_say(operation, 0, "Nothing has been changed. To accept these losses, repeat with --confirm.");
         return cake__operation_ask_to_confirm(operation);
     }
+    (void)cake__shards_say_missing_reports(operation);
     if (needs_fence)
         return begin_fencing(operation);
+    cake__shards_say_lost(operation);
     recovery->stage = CAKE__RECOVERY_REPAIRING;
     return CAKE__OPERATION_WAITS;
 }
@@ -461,6 +477,8 @@ static int repair(cake__operation_t *operation)
     const int result = cake__recovery_repair_groups(operation);
     if (result != CAKE__OPERATION_WAITS)
         cake__shards_say_unconfirmed(operation);
+    if (result == 0)
+        cake__loss_list_retire(operation);
     if (result == 0 && recovery->survivors.len == 0 && damage.lost[0] != 0)
         (void)cake__operation_say(operation, 0,
                                   "These nodes are down, but remain members: %s. Start them, or remove them with "

@@ -1,6 +1,7 @@
 /* recover_groups.c decides from a survey what each group needs in a recovery, and describes those needs. */
 #include "cluster/operations/recover.h"
 
+#include "cluster/operations/listing.h"
 #include "cluster/shard_port.h"
 
 #include <inttypes.h>
@@ -114,6 +115,8 @@ static void describe_intent(cake__operation_t *operation, const cake__recovered_
 {
     const cake__surveyed_replica_t *newest = &group->survey.latest.newest;
     const cake__group_need_t need = cake__recovery_need(group);
+    if (need == CAKE__NEEDS_RESCUE || loses_all_data(group))
+        cake__loss_list_add(operation, CAKE__LOSS_GROUP, group->name, need == CAKE__NEEDS_RESCUE ? newest->node_id : 0);
     if (need == CAKE__NEEDS_RESCUE) {
         cake__operation_say(operation, 0,
                             "The group \"%s\" would continue from node %u. Writes after its log entry %" PRIu64

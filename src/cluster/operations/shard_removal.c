@@ -4,6 +4,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 
+#include "cluster/operations/listing.h"
 #include "cluster/operations/sentence.h"
 #include "register/shard_planner.h"
 #include "store/replicas/features.h"
@@ -202,6 +203,7 @@ bool cake__shards_say_missing_reports(cake__operation_t *operation)
     char nodes[16] = "all live nodes";
     if (operation->reports_ns == 0 || operation->parts.store == NULL || operation->has_store_reports)
         return false;
+    cake__loss_list_add(operation, CAKE__LOSS_UNKNOWN, "", 0);
     if (operation->silent_store != 0)
         (void)snprintf(nodes, sizeof nodes, "node %u", operation->silent_store);
     (void)cake__operation_say(operation, 0,
@@ -342,6 +344,8 @@ static bool say_losses(cake__operation_t *operation, int node_id, loss_t loss)
             cake__marks_set(&operation->accepted_shards, &shard->keyspace->definition, shard->index,
                             actual != LOSES_NOTHING);
         if (actual == loss) {
+            cake__loss_list_add(operation, loss == LOSES_LAST_COPY ? CAKE__LOSS_SHARD_COPIES : CAKE__LOSS_SHARD_WRITES,
+                                shard->keyspace->definition.name, shard->index);
             lost.has[shard->index] = has_losses = true;
             lost.size.documents += shard->size.documents;
             ++*(shard->size.time_ms != 0 ? &lost.size.known : &lost.size.unknown);

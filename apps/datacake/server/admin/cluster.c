@@ -192,13 +192,13 @@ static const char *read_operation(json_t *body, cake_cluster_operation_t *operat
 {
     json_int_t number = 1, timeout_ms = 0;
     int drain = 0, confirm = 0;
-    const char *keep = NULL, *example;
+    const char *keep = NULL, *token = NULL, *example;
     json_t *replicas = NULL;
     bool is_valid;
     if (operation->action == CAKE_CLUSTER_FORGET) {
         example = "{\"node\":4,\"drain\":true,\"confirm\":false}, with a node ID from 1 to 65535";
-        is_valid = json_unpack(body, "{s:I,s?b,s?b,s?I!}", "node", &number, "drain", &drain, "confirm", &confirm,
-                               "timeout_ms", &timeout_ms) == 0;
+        is_valid = json_unpack(body, "{s:I,s?b,s?b,s?s,s?I!}", "node", &number, "drain", &drain, "confirm", &confirm,
+                               "token", &token, "timeout_ms", &timeout_ms) == 0;
         operation->node_id = (uint16_t)number;
     } else if (operation->action == CAKE_CLUSTER_REPLICAS) {
         example = "{\"count\":5} or {\"count\":5,\"group\":\"accounts\"}, with a positive count and a group's name";
@@ -224,10 +224,12 @@ static const char *read_operation(json_t *body, cake_cluster_operation_t *operat
     } else {
         example = "{\"confirm\":true} or {\"confirm\":true,\"keep\":\"5f3a9c0e12d47b61\"}, with the 16 hexadecimal "
                   "digits of a group's ID";
-        is_valid =
-            json_unpack(body, "{s?s,s?b,s?I!}", "keep", &keep, "confirm", &confirm, "timeout_ms", &timeout_ms) == 0 &&
-            (keep == NULL || (operation->keep_id = parse_group_id(keep)) != 0);
+        is_valid = json_unpack(body, "{s?s,s?b,s?s,s?I!}", "keep", &keep, "confirm", &confirm, "token", &token,
+                               "timeout_ms", &timeout_ms) == 0 &&
+                   (keep == NULL || (operation->keep_id = parse_group_id(keep)) != 0);
     }
+    if (is_valid && token != NULL && (operation->token = parse_token(token)) == 0)
+        return "{\"confirm\":true,\"token\":\"5f3a9c0e\"}, with the 8 hexadecimal digits of the listing's token";
     operation->drain = drain != 0;
     operation->confirm = confirm != 0;
     operation->timeout_ms = (uint64_t)timeout_ms;

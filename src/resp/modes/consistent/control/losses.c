@@ -1,5 +1,6 @@
 /* losses.c reports lost buckets to the operator, and opens them when a recovery has been confirmed. */
 #include "cluster/health/health.h"
+#include "cluster/operations/listing.h"
 #include "cluster/operations/sentence.h"
 #include "group/inventory/inventory.h"
 #include "node/features.h"
@@ -225,6 +226,10 @@ static void describe(void *arg, cake__operation_t *operation)
         cake__sentence_begin(&slots, operation, "Shard %u has a second copy of ", cake__shard_own_number(shard));
         list_slots(&slots, shard, is_disputed);
         has_disputes |= slots.count > 0;
+        if (slots.count > 0)
+            cake__loss_list_add(operation, CAKE__LOSS_SECOND_COPY, "", shard->number);
+        if (has_buckets(shard, is_lost) || has_buckets(shard, is_unverified))
+            cake__loss_list_add(operation, CAKE__LOSS_DATABASE_KEYS, "", shard->number);
     }
     if (has_disputes)
         cake__operation_say(operation, 0,
