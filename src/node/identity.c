@@ -86,7 +86,7 @@ static void changed(cake_node_t *node)
 static bool is_same_cluster(const cake_node_t *node, const cake__identity_t *next)
 {
     const cake__identity_t *own = &node->identity->identity;
-    return cake__uuid_equal(&own->family, &next->family) || cake__identity_follows(own, next, node->id);
+    return cake__uuid_equal(&own->family, &next->family) || cake__identity_precedes(own, next, node->id);
 }
 
 /* The members whose cards have not arrived yet may belong to the cluster that the node has only heard of. */
@@ -139,6 +139,12 @@ void cake__identity_note_set(cake_node_t *node, const cake__uuid_t *implied)
     changed(node);
 }
 
+void cake__identity_note_arrivals(cake_node_t *node, const cake__identity_t *same)
+{
+    if (cake__identity_merge_arrivals(&node->identity->identity, same))
+        changed(node);
+}
+
 static void log_stop(cake_node_t *node)
 {
     cake__conflict_t conflict;
@@ -181,6 +187,7 @@ int cake__identity_supersede(cake_node_t *node, const uint16_t *survivors, size_
     identity->rival = (cake__rival_t){0};
     identity->survivors[0] = node->id;
     identity->survivor_count = 1;
+    memset(identity->arrived, 0, sizeof identity->arrived);
     for (size_t i = 0; i < count; i++) {
         if (survivors[i] != node->id)
             identity->survivors[identity->survivor_count++] = survivors[i];
@@ -343,7 +350,7 @@ static int reconcile(const load_t *load, const cake__holder_t *other, bool *must
         if (!cake__uuid_is_set(&own->abandoned))
             state->identity.abandoned = stored->abandoned;
         state->identity.is_derived &= stored->is_derived;
-    } else if (cake__identity_follows(own, stored, node->id)) {
+    } else if (cake__identity_precedes(own, stored, node->id)) {
         replace(node, stored);
     } else if (cake__uuid_equal(&own->abandoned, &stored->family) && !stored->has_writes && !load->has_writes) {
         *must_abandon = true;
@@ -355,7 +362,7 @@ static int reconcile(const load_t *load, const cake__holder_t *other, bool *must
         cake__identity_note_set(node, &stored->uuid);
     } else if (cake__identity_may_be_alias(own, stored)) {
         replace_alias(node, stored);
-    } else if (!cake__identity_follows(stored, own, node->id)) {
+    } else if (!cake__identity_precedes(stored, own, node->id)) {
         return refuse_mixture(load, other);
     }
     state->identity.backends |= stored->backends;
@@ -458,6 +465,15 @@ static void expire_hearsay(cake_node_t *node)
         cake__identity_set_fence(node, &state->identity.uuid);
 }
 
+/* A node that has not loaded a backend yet may still find an earlier UUID on the disk that has survived. */
+static void note_own_arrival(cake_node_t *node)
+{
+    cake__card_t card;
+    cake__identity_card(node, &card);
+    if (card.has_storage && card.is_stored && cake__identity_add_arrival(&node->identity->identity, node->id))
+        changed(node);
+}
+
 static void on_timer(void *arg)
 {
     cake_node_t *node = arg;
@@ -473,6 +489,7 @@ static void on_timer(void *arg)
         cake__rpc_server_disconnect(node->server);
     }
     bool must_retry = false;
+    note_own_arrival(node);
     for (size_t i = 0; i < CAKE__HOLDER_KINDS; i++)
         must_retry |= update_holder(node, &state->holders[i]);
     if (cake__has_stopped(&state->identity) && cake__now_ns(node->env) >= state->next_visit_ns) {

@@ -37,8 +37,9 @@ bool cake__identity_conflict(const cake_node_t *node, cake__conflict_t *out);
 
 /* Gives the cluster a new UUID that supersedes all of its earlier ones, and ends a stop. The survivors, which include
  * this node, adopt the UUID as soon as they hear of it, even after a restart. Any other node with an earlier UUID
- * stops. Repeated and concurrent calls converge on one UUID. Returns 0, CAKE_EINVAL, CAKE_ETOOBIG, or CAKE_ECONFLICT if
- * the node has stopped and the other cluster has a majority. */
+ * stops, and so does a survivor that returns with another disk after it has stored the new UUID. Repeated and
+ * concurrent calls converge on one UUID. Returns 0, CAKE_EINVAL, CAKE_ETOOBIG, or CAKE_ECONFLICT if the node has
+ * stopped and the other cluster has a majority. */
 int cake__identity_supersede(cake_node_t *node, const uint16_t *survivors, size_t count);
 /* Returns whether a member, or this node, has this node's UUID in all of its open storage backends. */
 bool cake__identity_is_shared(const cake_node_t *node, uint16_t node_id);

@@ -1,7 +1,7 @@
 /* identity_rules.c encodes identities, and decides what happens when two clusters meet.
  *
  *   identity  format, uuid, family, root, overruled, abandoned, alias, era, backends, has_writes, stop, [rival],
- *             count, survivors
+ *             count, survivors, [a bit for each survivor that has arrived]
  *   rival     uuid, family, era, node ID, address
  *   card      node ID, address, flags, recognition, identity */
 #include "node/identity_rules.h"
@@ -95,13 +95,49 @@ void cake__identity_fork(cake__identity_t *identity, const cake__uuid_t *uuid)
     identity->has_writes = true;
 }
 
+/* Returns survivor_count if the node is no survivor. */
+static size_t find_survivor(const cake__identity_t *identity, uint16_t node_id)
+{
+    size_t at = 0;
+    while (at < identity->survivor_count && identity->survivors[at] != node_id)
+        at++;
+    return at;
+}
+
 static bool is_survivor(const cake__identity_t *identity, uint16_t node_id)
 {
-    for (size_t i = 0; i < identity->survivor_count; i++) {
-        if (identity->survivors[i] == node_id)
-            return true;
+    return find_survivor(identity, node_id) < identity->survivor_count;
+}
+
+static bool has_arrived(const cake__identity_t *identity, uint16_t node_id)
+{
+    const size_t at = find_survivor(identity, node_id);
+    return at < identity->survivor_count && (identity->arrived[at / 8] >> at % 8 & 1) != 0;
+}
+
+static size_t arrivals_len(const cake__identity_t *identity)
+{
+    return (identity->survivor_count + 7u) / 8;
+}
+
+bool cake__identity_add_arrival(cake__identity_t *identity, uint16_t node_id)
+{
+    const size_t at = find_survivor(identity, node_id);
+    if (at == identity->survivor_count || has_arrived(identity, node_id))
+        return false;
+    identity->arrived[at / 8] |= (uint8_t)(1u << at % 8);
+    return true;
+}
+
+bool cake__identity_merge_arrivals(cake__identity_t *identity, const cake__identity_t *same)
+{
+    bool is_news = false;
+    CAKE_ASSERT(cake__uuid_equal(&identity->uuid, &same->uuid));
+    for (size_t i = 0; i < arrivals_len(identity); i++) {
+        is_news |= (same->arrived[i] & ~identity->arrived[i]) != 0;
+        identity->arrived[i] |= same->arrived[i];
     }
-    return false;
+    return is_news;
 }
 
 static bool has_kept_author(const cake__identity_t *identity, const cake__identity_t *other)
@@ -145,12 +181,19 @@ bool cake__identity_supersedes(const cake__identity_t *later, const cake__identi
            (!has_kept_author(later, earlier) || is_older(&earlier->uuid, &later->uuid));
 }
 
-bool cake__identity_follows(const cake__identity_t *earlier, const cake__identity_t *later, uint16_t node_id)
+bool cake__identity_precedes(const cake__identity_t *earlier, const cake__identity_t *later, uint16_t node_id)
 {
     if (is_alias_of(earlier, later))
         return later->era == 0 || is_survivor(later, node_id);
     return cake__uuid_equal(&later->family, &earlier->family) && cake__identity_supersedes(later, earlier) &&
            is_survivor(later, node_id);
+}
+
+/* For example, nodes 1 to 3 start with empty disks, and take part in a recovery. If their old disks could follow that
+ * recovery, they would form a majority with the old data. */
+bool cake__identity_follows(const cake__identity_t *earlier, const cake__identity_t *later, uint16_t node_id)
+{
+    return cake__identity_precedes(earlier, later, node_id) && !has_arrived(later, node_id);
 }
 
 /* ---- The rules --------------------------------------------------------------------------------------------------- */
@@ -264,6 +307,8 @@ void cake__identity_encode(const cake__identity_t *identity, cake__buf_t *out)
     cake__put_u16(out, identity->survivor_count);
     for (size_t i = 0; i < identity->survivor_count; i++)
         cake__put_u16(out, identity->survivors[i]);
+    if (memcmp(identity->arrived, (uint8_t[sizeof identity->arrived]){0}, arrivals_len(identity)) != 0)
+        cake__put_bytes(out, identity->arrived, arrivals_len(identity));
 }
 
 static bool get_stop(cake__reader_t *reader, cake__identity_t *out)
@@ -301,6 +346,9 @@ int cake__identity_decode(cake_slice_t bytes, cake__identity_t *out)
         return CAKE_ECORRUPT;
     for (; out->survivor_count < count; out->survivor_count++)
         out->survivors[out->survivor_count] = cake__get_u16(&reader);
+    if (cake__reader_left(&reader) >= arrivals_len(out)) /* Version 0.5.0 records no arrivals. */
+        for (size_t i = 0; i < arrivals_len(out); i++)
+            out->arrived[i] = cake__get_u8(&reader);
     const bool is_valid = cake__uuid_is_set(&out->uuid) && cake__uuid_is_set(&out->family) &&
                           cake__uuid_is_set(&out->root) && out->era <= ERA_MAX;
     return reader.err == 0 && is_valid ? 0 : CAKE_ECORRUPT;

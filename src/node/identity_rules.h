@@ -58,6 +58,9 @@ typedef struct cake__identity {
     cake__rival_t rival; /* This node has caused the stop. */
     uint16_t survivor_count;
     uint16_t survivors[CAKE__SURVIVORS_MAX]; /* The first of these nodes has run the latest recovery. */
+    /* Bit i is set once survivors[i] has stored the UUID. A disk of that node with an earlier UUID is then not the disk
+     * that has survived, and must not follow. */
+    uint8_t arrived[CAKE__SURVIVORS_MAX / 8];
 } cake__identity_t;
 
 /* These values say how well a node recognizes a stranger as a member that it misses. */
@@ -107,6 +110,11 @@ void cake__identity_fork(cake__identity_t *identity, const cake__uuid_t *uuid);
 /* Returns whether a node with the earlier identity takes the later one, because it has survived that recovery or has
  * only known the alias. */
 bool cake__identity_follows(const cake__identity_t *earlier, const cake__identity_t *later, uint16_t node_id);
+/* Returns whether two storage backends of one node may have these identities, because they are written one by one. */
+bool cake__identity_precedes(const cake__identity_t *earlier, const cake__identity_t *later, uint16_t node_id);
+/* Both functions record that survivors have stored the UUID, and return whether that is news. */
+bool cake__identity_add_arrival(cake__identity_t *identity, uint16_t node_id);
+bool cake__identity_merge_arrivals(cake__identity_t *identity, const cake__identity_t *same);
 /* Returns whether the derived identity may be an alias of the other one, which has not recorded that alias. */
 bool cake__identity_may_be_alias(const cake__identity_t *derived, const cake__identity_t *other);
 bool cake__identity_supersedes(const cake__identity_t *later, const cake__identity_t *earlier);

@@ -54,6 +54,8 @@ void cake__identity_wake(cake_node_t *node);
 void cake__identity_take(cake_node_t *node, const cake__identity_t *identity);
 /* Applies rule 3, unless a storage backend may still turn out to have a client's write or an earlier UUID. */
 void cake__identity_adopt(cake_node_t *node, const cake__card_t *other);
+/* Learns from an identity with the same UUID which survivors have stored that UUID. */
+void cake__identity_note_arrivals(cake_node_t *node, const cake__identity_t *same);
 void cake__identity_stop(cake_node_t *node, cake__ruling_t verdict, const cake__rival_t *rival);
 void cake__identity_set_fence(cake_node_t *node, const cake__uuid_t *uuid);
 /* Fills in what the node publishes. The node must have an identity. */

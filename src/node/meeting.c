@@ -29,7 +29,7 @@ static const char *cause_of(cake__ruling_t ruling)
     case CAKE__MEET_SUPERSEDED:
         return "this node has stopped serving, because datacake recover has continued its cluster without it";
     case CAKE__MEET_SUPERSEDES:
-        return "a node that datacake recover has removed has returned, and is refused";
+        return "a node has returned with data from before datacake recover, and is refused";
     case CAKE__MEET_RESTORED:
         return "a restored cluster and its original have met, and refuse each other";
     case CAKE__MEET_LOST_DISK:
@@ -159,8 +159,9 @@ static bool review_member(cake_node_t *node, const cake__gossip_member_t *member
     }
     if (cake__identity_follows(own, theirs, node->id) || (!has_storage(node) && cake__identity_supersedes(theirs, own)))
         cake__identity_take(node, theirs);
-    if (!cake__uuid_equal(&own->uuid, &theirs->uuid))
-        return cake__identity_follows(theirs, own, card->node_id);
+    if (!cake__uuid_equal(&own->uuid, &theirs->uuid)) /* The news of an arrival can overtake the member's own card. */
+        return cake__identity_precedes(theirs, own, card->node_id);
+    cake__identity_note_arrivals(node, theirs);
     if (theirs->has_writes)
         cake__identity_note_write(node);
     if (cake__has_stopped(theirs) && has_storage(node))

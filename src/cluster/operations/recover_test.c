@@ -333,6 +333,61 @@ static void old_nodes_that_return_stop_serving(void **state)
     test_close(&test);
 }
 
+typedef struct {
+    cake_storage_t *store;
+    struct voting_node registers;
+    test_disk_t wal, snapshots;
+} spare_disks_t;
+
+/* Restarts a node with the spare disks, which are empty at first. The node's previous disks become the spare ones. */
+static void swap_all_disks(test_cluster_t *test, int id, spare_disks_t *spare)
+{
+    cake_storage_t **store = &test->voting.cluster.members[id].storage;
+    const spare_disks_t previous = {*store, test->voting.nodes[id], test->nodes[id].wal, test->nodes[id].snapshots};
+    if (spare->store == NULL)
+        assert_int_equal(cake_memory_open(&spare->store), 0);
+    *store = spare->store;
+    test->voting.nodes[id] = spare->registers;
+    test->nodes[id].wal = spare->wal;
+    test->nodes[id].snapshots = spare->snapshots;
+    *spare = previous;
+    restart_node(test, id);
+}
+
+/* Nodes 2 and 3 take part in the recovery with empty disks, so their IDs belong to survivors. */
+static void old_disks_of_survivors_stop_serving(void **state)
+{
+    test_cluster_t test = {0};
+    spare_disks_t spare[2] = {0};
+    open_with_data(&test, 3);
+    for (int round = 0; round < 2; round++) {
+        crash_nodes(&test, 2, 3);
+        for (int id = 2; id <= 3; id++)
+            swap_all_disks(&test, id, &spare[id - 2]);
+        wait_ms(&test, DEATH_MS);
+        if (round == 0) {
+            recover(&test, 1, true, 0, 0, "\"g\" continues");
+            wait_ms(&test, 3 * SETTLE_MS);
+            assert_serving(&test, 2, 5);
+        }
+    }
+    for (int id = 2; id <= 3; id++) {
+        assert_true(cake__identity_is_stopped(node_of(&test, id)));
+        assert_true(add(&test, id) < 0);
+        crash_node(&test, id);
+        swap_all_disks(&test, id, &spare[id - 2]);
+    }
+    wait_ms(&test, DEATH_MS);
+    assert_serving(&test, 3, 6);
+    test_close(&test);
+    for (spare_disks_t *old = spare; old < spare + 2; old++) {
+        cake_storage_close(old->store);
+        old->registers.refusing.inner->close(old->registers.storage);
+        disk_lose(&old->wal);
+        disk_lose(&old->snapshots);
+    }
+}
+
 /* Restarts nodes 2 and 3 with other disks for their groups. The previous disks take the place of those in `spare`. */
 static void swap_group_disks(test_cluster_t *test, test_disk_t spare[2][2])
 {
@@ -348,7 +403,7 @@ static void swap_group_disks(test_cluster_t *test, test_disk_t spare[2][2])
     wait_ms(test, DEATH_MS);
 }
 
-/* The IDs of nodes 2 and 3 belong to survivors, so their old disks do not stop those nodes. */
+/* The other disks of nodes 2 and 3 have the new UUID, so the old disks of the groups do not stop those nodes. */
 static void a_majority_of_old_disks_does_not_hide_a_lost_majority(void **state)
 {
     test_cluster_t test = {0};
@@ -770,6 +825,7 @@ int main(void)
         cmocka_unit_test(a_recovery_ends_although_its_surveys_are_slow),
         cmocka_unit_test(a_confirmation_accepts_no_loss_that_was_not_listed),
         cmocka_unit_test(a_token_outlasts_its_listing),
+        cmocka_unit_test(old_disks_of_survivors_stop_serving),
         cmocka_unit_test(a_majority_of_old_disks_does_not_hide_a_lost_majority),
         cmocka_unit_test(old_nodes_that_return_stop_serving),
         cmocka_unit_test(a_recovery_can_be_repeated_after_a_crash_at_any_moment),
