@@ -186,13 +186,16 @@ typedef struct cake_copy_options {
     const char *from, *to;
     /* A new target gets these numbers. Default: as for CAKE_CLUSTER_CREATE_KEYSPACE. */
     uint32_t shards, replicas;
-    /* If this member is true, the copy may have missed changes, and the target may be waiting for a restore. */
+    /* If this member is true, the copy may lack any changes, and the target may be waiting for a restore. */
     bool confirm;
     /* These members work as in cake_backup_options_t. */
     bool (*is_canceled)(void *arg);
     void *arg;
     /* The copy follows the source until that has not changed for this time. Default: the copy does not wait. */
     uint64_t idle_ms;
+    /* If this member is true, the call also succeeds if the source keeps changing. The copy then has every write that
+     * a quorum had acknowledged before the call, but a counter that changes at the end can have a wrong value. */
+    bool may_be_unverified;
 } cake_copy_options_t;
 
 /* This macro initializes a cake_copy_options_t. */
@@ -201,15 +204,13 @@ typedef struct cake_copy_options {
 /* Copies a keyspace into a new or empty sharded keyspace, with its counters, collections, TTLs and timestamps. The
  * target rejects all requests until the copy has finished. After an error, repeat the call.
  *
- * Clients may keep writing to the source, and the copy applies their changes until it ends. If the source is idle then,
- * which idle_ms ensures, the call verifies that both keyspaces are equal. Otherwise, the copy still has every write
- * that a quorum had acknowledged before the call, except that a counter which changes at the end can have a wrong
- * value.
+ * Clients may keep writing to the source, and the copy applies their changes. At the end, the call verifies that both
+ * keyspaces are equal. The source must be idle then, which idle_ms ensures.
  *
  * If both names are equal, the call moves the documents that this node stored before it knew that the keyspace is
  * sharded. The keyspace keeps serving.
  *
- * Returns 0, CAKE_ENOTFOUND if the source is empty, CAKE_ECONFLICT if the copy has missed changes or the target has
+ * Returns 0, CAKE_ENOTFOUND if the source is empty, CAKE_ECONFLICT if the copy cannot be verified or the target has
  * documents, or an error of cake_shard_load or cake_cluster_operate. */
 CAKE_API int cake_keyspace_copy(cake_node_t *node, const cake_copy_options_t *options, cake_cluster_outcome_t *outcome);
 

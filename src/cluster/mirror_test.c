@@ -143,13 +143,18 @@ static void a_copy_follows_all_kinds_of_changes_until_its_source_is_idle(void **
     }
 }
 
-static void a_copy_ends_while_its_source_keeps_changing(void **state)
+static void a_copy_of_a_changing_source_succeeds_only_as_unverified(void **state)
 {
     site_t site = {0};
     cake_doc_t *doc;
     cake_cluster_outcome_t outcome = CAKE_CLUSTER_OUTCOME_INIT;
-    const cake_copy_options_t options = {.size = sizeof options, .from = "unsharded", .to = "new", .shards = 3};
+    cake_copy_options_t options = {.size = sizeof options, .from = "unsharded", .to = "new", .shards = 3};
     open_site(&site, options.from, UINT64_MAX);
+    assert_int_equal(cake_keyspace_copy(site.voting.cluster.members[2].node, &options, &outcome), CAKE_ECONFLICT);
+    assert_true(outcome.needs_confirm && strstr(outcome.message, "--unverified") != NULL);
+    assert_int_equal(cake_store_get_at(store_at(&site.voting, 4), "new", cake_key_str("old"), CAKE_QUORUM, &doc),
+                     CAKE_EUNAVAILABLE);
+    options.may_be_unverified = true;
     assert_int_equal(cake_keyspace_copy(site.voting.cluster.members[2].node, &options, &outcome), 0);
     assert_non_null(strstr(outcome.message, "still changing"));
     assert_int_equal(cake_store_get_at(store_at(&site.voting, 4), "new", cake_key_str("old"), CAKE_QUORUM, &doc), 0);
@@ -163,7 +168,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_copy_follows_all_kinds_of_changes_until_its_source_is_idle),
-        cmocka_unit_test(a_copy_ends_while_its_source_keeps_changing),
+        cmocka_unit_test(a_copy_of_a_changing_source_succeeds_only_as_unverified),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -84,6 +84,8 @@ int keyspace_copy(const args_t *args)
     percent_encode(&path, args->operands[2], strlen(args->operands[2]));
     if (idle_s != 0) /* A node of version 0.4.0 rejects this parameter. */
         text_printf(&path, "&idle_ms=%llu", (unsigned long long)idle_s * 1000);
+    if (args_has(args, "unverified")) /* A node of version 0.5.0 rejects this parameter. */
+        text_add(&path, "&unverified=1");
     const int status = path.failed                                         ? fail(args, EXIT_OTHER, "out of memory")
                        : strcmp(args->operands[1], args->operands[2]) == 0 ? move_hidden_documents(args, path.data)
                                                                            : request_copy(args, path.data);

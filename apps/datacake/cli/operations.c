@@ -339,8 +339,9 @@ static int run_keyspace(const args_t *args)
     const char *name = args->operands[1];
     if (strcmp(args->operands[0], "copy") == 0)
         return keyspace_copy(args);
-    if (args_has(args, "until-idle"))
-        return fail(args, EXIT_USAGE, "--until-idle applies only to copy");
+    if (args_has(args, "until-idle") || args_has(args, "unverified"))
+        return fail(args, EXIT_USAGE, "--%s applies only to copy",
+                    args_has(args, "unverified") ? "unverified" : "until-idle");
     for (size_t i = 0; i < sizeof actions / sizeof actions[0] && args->operand_count == 2; i++) {
         if (strcmp(args->operands[0], actions[i].verb) != 0)
             continue;
@@ -395,6 +396,7 @@ static const flag_t keyspace_flags[] = {
      "Accepts a copy even if it has missed changes of its source, or its target awaits a restore. Lets "
      "alter proceed while shards are moving."},
     {"until-idle", "SECONDS", "Makes copy follow the changes of FROM until FROM has not changed for this time."},
+    {"unverified", NULL, "Lets copy succeed while FROM keeps changing, although TO then lacks the latest writes."},
     OPERATION_FLAGS,
     {NULL, NULL, NULL},
 };
@@ -453,9 +455,9 @@ const command_t keyspace_command = {
         "alter changes the number of replicas while the keyspace keeps serving. delete erases the keyspace with\n"
         "all its data on all nodes, and cannot be undone.\n\n"
         "copy creates TO if necessary, and fills it with the documents, counters, collections and TTLs of\n"
-        "FROM, which may keep changing. TO rejects all requests until the copy has finished. If FROM and\n"
-        "TO are equal, each node moves the documents that it stored before it knew that TO is sharded. A copy\n"
-        "has no time limit, and rejects --timeout.",
+        "FROM. FROM may change meanwhile, but must be idle at the end, so that the copy can be verified. TO\n"
+        "rejects all requests until then. If FROM and TO are equal, each node moves the documents that it\n"
+        "stored before it knew that TO is sharded. A copy has no time limit, and rejects --timeout.",
     .flags = keyspace_flags,
     .run = run_keyspace,
 };

@@ -38,7 +38,8 @@ static const char *const prefix_queries[] = {"prefix", NULL};
 static const char *const convert_queries[] = {"db", "from", "to", "old_keys", NULL};
 static const char *const load_queries[] = {"chunk", "load", NULL};
 static const char *const fence_queries[] = {"claim", "finish", NULL};
-static const char *const copy_queries[] = {"from", "to", "shards", "replicas", "confirm", "idle_ms", "node", NULL};
+static const char *const copy_queries[] = {"from",    "to",         "shards", "replicas", "confirm",
+                                           "idle_ms", "unverified", "node",   NULL};
 static const char *const node_queries[] = {"node", NULL};
 static const char *const check_queries[] = {"db", "seconds", NULL};
 static const char *const wait_queries[] = {"wait", NULL};

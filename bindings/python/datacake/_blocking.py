@@ -279,22 +279,23 @@ class Node:
         block(self._aio.delete_keyspace(name, timeout=timeout, progress=progress))
 
     def copy_keyspace(self, source: str, target: str, *, shards: int | None = None, replicas: int | None = None,
-                      confirm: bool = False, until_idle: Duration | None = None) -> None:
+                      confirm: bool = False, until_idle: Duration | None = None, unverified: bool = False) -> None:
         """Copy a keyspace into a new or empty sharded keyspace, with its counters, collections and TTLs.
 
         The target rejects all requests until the copy has finished. After an exception, repeat the call. The source may
-        keep changing, and the copy has at least every write that a quorum had acknowledged before the call.
+        change meanwhile, but must be idle at the end, so that the copy can be verified.
 
         :param shards: The number of shards of a new target. Default: 64.
         :param replicas: The number of replicas of a new target. Default: 3.
         :param confirm: ``True`` accepts the copy even if it has missed changes of the source.
         :param until_idle: The copy follows the source until that has not changed for this time. Default: no wait.
+        :param unverified: ``True`` accepts a source that keeps changing. The copy then lacks the latest writes.
         :raises NotFoundError: The source is empty.
         :raises ConflictError: The target has documents.
-        :raises ConfirmationRequiredError: The copy has missed changes of the source.
+        :raises ConfirmationRequiredError: The source keeps changing, or the copy has missed changes of the source.
         """
         block(self._aio.copy_keyspace(source, target, shards=shards, replicas=replicas, confirm=confirm,
-                                      until_idle=until_idle))
+                                      until_idle=until_idle, unverified=unverified))
 
     def shards(self) -> Shards:
         """Ask all live nodes for the status of the sharded keyspaces. The call takes at most two seconds."""

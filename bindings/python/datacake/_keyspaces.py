@@ -42,10 +42,10 @@ async def operate_with_counts(runtime: Runtime, name: str, replicas: int | Mappi
 
 
 async def copy_keyspace(runtime: Runtime, source: str, target: str, shards: int | None, replicas: int | None,
-                        confirm: bool, until_idle: Duration | None) -> None:
+                        confirm: bool, until_idle: Duration | None, unverified: bool) -> None:
     job = Job(None, runtime.gate)
     members = {"from": c_name(source), "to": c_name(target), "confirm": _c.flag("confirm", confirm),
-               "idle_ms": _c.milliseconds(until_idle),
+               "idle_ms": _c.milliseconds(until_idle), "may_be_unverified": _c.flag("unverified", unverified),
                "shards": 0 if shards is None else checked_shards(shards),
                "replicas": 0 if replicas is None else _checked_replicas(replicas)}
 

@@ -12,7 +12,7 @@ from ._waiting import Deadline
 _FOREVER_S = 100 * 365 * 86400  # The C library has no operations without a timeout.
 # The library's messages name the flags of the command line.
 _ARGUMENTS = {"recover --keep ID --confirm": "recover(keep=0xID, confirm=True)", "--confirm": "confirm=True",
-              "--drain": "drain=True"}
+              "--drain": "drain=True", "--until-idle": "until_idle", "--unverified": "unverified=True"}
 
 
 def reword(message: str) -> str:

@@ -44,6 +44,16 @@ static int refuse_difference(copy_t *copy)
                              copy->options.from, copy->options.to);
 }
 
+static int refuse_changing_source(copy_t *copy)
+{
+    copy->transfer.outcome.needs_confirm = true;
+    return cake__outcome_say(&copy->transfer.outcome, CAKE_ECONFLICT,
+                             "keyspace %s has changed until the end of the copy, so keyspace %s stays unavailable; "
+                             "copy again with --until-idle, or pass --unverified to accept that the copy lacks the "
+                             "latest writes",
+                             copy->options.from, copy->options.to);
+}
+
 /* After a gap, a comparison can still verify the copy, but nothing can show that the source is idle. */
 static int apply_changes(copy_t *copy)
 {
@@ -277,6 +287,8 @@ static int open_target(copy_t *copy, uint64_t records, verdict_t verdict)
     cake__transfer_t *transfer = &copy->transfer;
     if (verdict == DIFFERENT && !copy->options.confirm)
         return refuse_difference(copy);
+    if (verdict == STILL_CHANGING && !copy->options.confirm && !copy->options.may_be_unverified)
+        return refuse_changing_source(copy);
     char changes[64] = "";
     if (copy->mirror.changes > 0)
         (void)snprintf(changes, sizeof changes, " and %llu concurrent changes",

@@ -61,6 +61,7 @@ void cake__keyspace_copy_run(cake__trial_t *trial)
     copy->options.shards = 1 + below(trial, 3);
     copy->options.replicas = (uint32_t)cake__min_u64(2 + below(trial, 2), trial->first_count);
     copy->options.idle_ms = below(trial, 2) == 0 ? 0 : 50 + below(trial, 500);
+    copy->options.may_be_unverified = true;
     copy->floors = cake__sim_alloc(trial->plan.keys * sizeof *copy->floors);
     memcpy(copy->floors, cake__floor_of(trial, 0, (size_t)copy->source * trial->plan.keys),
            trial->plan.keys * sizeof *copy->floors);

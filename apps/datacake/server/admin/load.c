@@ -176,6 +176,7 @@ httpd_next_t load_copy(request_t *request)
     job->copy.shards = (uint32_t)take_number(request, "shards", UINT32_MAX);
     job->copy.replicas = (uint32_t)take_number(request, "replicas", UINT32_MAX);
     job->copy.idle_ms = take_number(request, "idle_ms", COPY_IDLE_MAX_MS);
+    job->copy.may_be_unverified = request_query_flag(request, "unverified");
     job->copy.confirm = request_query_flag(request, "confirm");
     if (request->refusal == 0 && job->copy.to != NULL)
         consistent_refuse_sharding(request, job->copy.to);
