@@ -61,6 +61,45 @@ int args_add(args_t *args, const flag_t *flag, const char *value, unsigned line)
     return 0;
 }
 
+static bool is_repeatable(const command_t *command, const flag_t *flag)
+{
+    return strstr(flag->help, "Repeatable.") != NULL ||
+           (command->tries_several_nodes && strcmp(flag->name, "http") == 0);
+}
+
+const flag_t *args_find_repeated(const args_t *args, size_t *position)
+{
+    for (; *position < args->given_count; ++*position) {
+        const flag_t *flag = args->given[*position].flag;
+        if (flag->value == NULL || args->given[*position].line != 0 || is_repeatable(args->command, flag))
+            continue;
+        if (strcmp(args->given[*position].value, args_value(args, flag->name, "")) != 0)
+            return args->given[(*position)++].flag;
+    }
+    return NULL;
+}
+
+/* A wrapper often sets a default for these flags, which its caller overrides. They select no data. */
+static bool is_overridable(const flag_t *flag)
+{
+    return strcmp(flag->name, "progress") == 0 || strcmp(flag->name, "timeout") == 0;
+}
+
+/* The messages omit the values, which may be secrets. */
+static int check_repeats(const args_t *args)
+{
+    size_t position = 0;
+    for (const flag_t *flag;
+         !args->command->allows_overrides && (flag = args_find_repeated(args, &position)) != NULL;) {
+        if (!is_overridable(flag))
+            return fail(args, EXIT_USAGE,
+                        "--%s is given with different values, but accepts only one; remove the other values, or run "
+                        "the command once for each value",
+                        flag->name);
+    }
+    return 0;
+}
+
 static int check_operands(const args_t *args)
 {
     const command_t *command = args->command;
@@ -156,7 +195,7 @@ int args_parse(args_t *args, const command_t *command, int argc, char **argv)
     }
     args->operands = argv + optind;
     args->operand_count = (size_t)(argc - optind);
-    return check_operands(args) != 0 ? EXIT_USAGE : args_check_paths(args);
+    return check_operands(args) != 0 || check_repeats(args) != 0 ? EXIT_USAGE : args_check_paths(args);
 }
 
 static const flag_t *find_flag(const command_t *command, const char *name)
@@ -256,7 +295,7 @@ static int read_file_line(args_t *args, const char *path, unsigned number, char 
                     "%s:%u: check would prevent every start; remove the line, and pass --check instead", path, number);
     if (flag == NULL || strcmp(name, "config") == 0)
         return refuse_setting(args, path, number, name, value == NULL || (*value != 0 && *value != '='));
-    for (size_t i = 0; i < args->given_count && strstr(flag->help, "Repeatable.") == NULL; i++)
+    for (size_t i = 0; i < args->given_count && !is_repeatable(args->command, flag); i++)
         if (args->given[i].flag == flag && args->given[i].line != 0)
             return fail(args, EXIT_USAGE, "%s:%u: %s is already set on line %u; remove one of the two lines", path,
                         number, name, args->given[i].line);

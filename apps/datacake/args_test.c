@@ -57,6 +57,8 @@ static void what_is_unknown_is_refused(void **state)
     assert_int_equal(parse(&args, WORDS("one", "--name")), EXIT_USAGE);
     assert_int_equal(parse(&args, WORDS("one", "--quiet=yes")), EXIT_USAGE);
     assert_int_equal(parse(&args, WORDS("--quiet")), EXIT_USAGE);
+    assert_int_equal(parse(&args, WORDS("one", "--name", "a", "--count=1", "--name=b")), EXIT_USAGE);
+    assert_int_equal(parse(&args, WORDS("one", "--name", "a", "--quiet", "--quiet", "--name=a")), 0);
     assert_int_equal(parse(&args, WORDS("one", "two", "three")), EXIT_USAGE);
 }
 

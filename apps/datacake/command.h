@@ -38,7 +38,10 @@ typedef struct command {
     const flag_t *flags;
     bool is_patient; /* the node may work for long before it answers */
     int (*run)(const struct args *args);
-    bool parses_arguments; /* The command receives all of its arguments as operands. */
+    bool parses_arguments;    /* The command receives all of its arguments as operands. */
+    bool tries_several_nodes; /* The flag --http is repeatable. */
+    /* A later value of a flag replaces an earlier one, with a warning, so that a node still starts after an upgrade. */
+    bool allows_overrides;
 } command_t;
 
 #define ARGS_FLAGS_MAX  64u  /* flags that a command knows */
@@ -72,6 +75,9 @@ int args_add(args_t *args, const flag_t *flag, const char *value, unsigned line)
 int args_check_paths(const args_t *args);
 /* Replaces all values of the flag with this name. The caller keeps the strings. Returns the same as args_add. */
 int args_replace(args_t *args, const char *name, const char *const *values, size_t count);
+
+/* Returns the next flag at or after *position whose value a later one on the command line replaces, or NULL. */
+const flag_t *args_find_repeated(const args_t *args, size_t *position);
 
 bool args_has(const args_t *args, const char *name);
 const char *args_value(const args_t *args, const char *name, const char *otherwise); /* the last one given */

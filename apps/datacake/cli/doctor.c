@@ -116,4 +116,5 @@ const command_t doctor_command = {
                "finding is a warning, and 10 if a finding is critical.\n\n" NODES_DETAILS,
     .flags = doctor_flags,
     .run = run_doctor,
+    .tries_several_nodes = true,
 };

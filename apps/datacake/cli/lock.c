@@ -250,4 +250,5 @@ const command_t lock_command = {
                "lost.",
     .flags = lock_flags,
     .run = run_lock,
+    .tries_several_nodes = true,
 };

@@ -273,4 +273,5 @@ const command_t register_command = {
                "\n\nThe exit status is 6 if the condition is not met, and 7 if the outcome is unknown.",
     .flags = register_flags,
     .run = run_register,
+    .tries_several_nodes = true,
 };

@@ -410,6 +410,9 @@ static void log_front(const server_t *server)
 {
     server_log_lines(&server->log, CAKE_LOG_INFO, &server->front->notes);
     server_log_lines(&server->log, CAKE_LOG_WARN, &server->front->warnings);
+    size_t position = 0;
+    for (const flag_t *flag; (flag = args_find_repeated(server->args, &position)) != NULL;)
+        log_line(&server->log, CAKE_LOG_WARN, "ignoring a value of --%s, because the flag is given again", flag->name);
 }
 
 static int serve(server_t *server, const sigset_t *signals)
@@ -539,5 +542,6 @@ const command_t serve_command = {
                "certificates, HTTP tokens and users.\n\n"
                "To validate a configuration before a start or a restart, add --check.",
     .flags = cake__flags,
+    .allows_overrides = true,
     .run = run,
 };
