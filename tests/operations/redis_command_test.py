@@ -135,6 +135,19 @@ def test_the_settings_of_a_file_take_effect(cluster: Cluster) -> None:
         first.stop()
 
 
+def test_new_users_start_with_all_channels_on_request(cluster: Cluster) -> None:
+    with Redis(cluster, "a") as first:
+        first.on_port("--user", "chat", "on", ">secret", "~*", "+@all", "-acl|save", "--acl-pubsub-default",
+                      "allchannels").wait_log("is ready")
+        client = Client(first.port)
+        assert client("AUTH", "chat", "secret") == b"OK" and client("PUBLISH", "lobby", "hello") == 0
+        assert client("ACL", "SETUSER", "open", "(+get)") == b"OK"
+        assert client("CONFIG", "SET", "acl-pubsub-default", "resetchannels") == b"OK"
+        assert client("ACL", "SETUSER", "closed") == b"OK"
+        assert {b"user open off &* -@all (&* -@all +get)", b"user closed off resetchannels -@all"} <= set(
+            client("ACL", "LIST"))
+
+
 def test_tls_port(cluster: Cluster) -> None:
     tls = Tls(cluster.dir)
     with Redis(cluster, "a") as node:

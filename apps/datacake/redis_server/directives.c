@@ -69,7 +69,6 @@ static const directive_t directives[] = {
     {"syslog-enabled", DIRECTIVE_UNSUPPORTED, .words = "no"},
     {"tls-cluster", DIRECTIVE_UNSUPPORTED, .words = "no"},
     {"tls-replication", DIRECTIVE_UNSUPPORTED, .words = "no"},
-    {"acl-pubsub-default", DIRECTIVE_UNSUPPORTED, .words = "resetchannels"},
     {"min-replicas-to-write", DIRECTIVE_UNSUPPORTED, .words = "0"},
     {"min-slaves-to-write", DIRECTIVE_UNSUPPORTED, .words = "0"},
 };

@@ -7,6 +7,7 @@
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <strings.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -28,6 +29,9 @@ static int read_acl(launch_t *launch)
     front->acl_sources.path = launch_path(launch, SETTING_ACLFILE);
     front->acl_sources.lines = conf->user_lines.data;
     front->acl_sources.denials = redis_conf_get(conf, SETTING_DENIALS, NULL);
+    for (size_t i = 0; i < conf->port_value_count; i++)
+        if (conf->port_values[i].setting == cake__redis_find_setting("acl-pubsub-default"))
+            front->acl_sources.opens_channels = strcasecmp(conf->port_values[i].text, "allchannels") == 0;
     const acl_sources_t *sources = &front->acl_sources;
     if (launch->status != 0 || (sources->path == NULL && sources->lines == NULL && sources->denials == NULL))
         return launch->status;

@@ -21,7 +21,8 @@ bool acl_file_read(const acl_sources_t *sources, acl_file_t *file)
     text_printf(&file->text, "\n%s", sources->lines != NULL ? sources->lines : "");
     if (file->text.failed)
         (void)snprintf(message, CAKE__REDIS_MESSAGE_MAX, "out of memory");
-    file->users = (cake__redis_acl_t){file->text.data, sources->denials, sources->password_rule};
+    file->users =
+        (cake__redis_acl_t){file->text.data, sources->denials, sources->password_rule, sources->opens_channels};
     return !file->text.failed && cake__redis_check_acl(&file->users, &file->summary) == 0;
 }
 

@@ -11,6 +11,7 @@ typedef struct acl_sources {
     const char *lines;         /* These are the `user` lines of redis.conf. */
     const char *denials;       /* These rules stand for rename-command. */
     const char *password_rule; /* This rule stands for requirepass. */
+    bool opens_channels;       /* acl-pubsub-default is allchannels. */
 } acl_sources_t;
 
 typedef struct acl_file {

@@ -39,6 +39,7 @@ static bool define_user(file_parser_t *parser, size_t count, cake__buf_t *bytes,
                                    parser->words + 1,
                                    count - 1,
                                    &parser->commands,
+                                   .opens_channels = parser->file->opens_channels,
                                    .denials = parser->file->denials,
                                    .password_rule = parser->file->password_rule};
     cake__acl_outcome_t result;

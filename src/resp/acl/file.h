@@ -16,10 +16,11 @@
 
 #include "resp/acl/rules.h"
 
-/* The strings mean the same as in cake__redis_acl_t (server/for_server.h). */
+/* The strings and opens_channels mean the same as in cake__redis_acl_t (server/for_server.h). */
 typedef struct cake__acl_file {
     const char *text, *denials, *password_rule;
     const cake__command_t *const *command_lists; /* The rules may name these commands besides the data commands. */
+    bool opens_channels;
 } cake__acl_file_t;
 
 /* Returns the set of the users, which always has the user "default", or NULL with the reason in outcome->error. Any

@@ -27,6 +27,7 @@ typedef struct {
 
 typedef struct {
     cake__command_table_t *table;
+    bool opens_channels;
     cake__acl_user_t user; /* The passwords and the permissions are in the members below. */
     uint8_t digests[CAKE__ACL_PASSWORDS_MAX][CAKE__ACL_DIGEST_LEN];
     size_t digest_count;
@@ -102,11 +103,24 @@ static cake_slice_t list_remove(cake__buf_t *list, cake_slice_t word)
 
 /* ---- Commands ---------------------------------------------------------------------------------------------------- */
 
-/* Rules that are written for Redis often name these commands, which this server does not have. */
+/* Rules that are written for Redis 8.8 or Valkey 9.1 may name these commands, which this server does not have. */
 static bool is_absent_command(cake_slice_t name)
 {
-    static const char *const names[] = {"debug", "lolwut", "pfdebug", "pfselftest", "restore-asking", NULL};
+    static const char *const names[] = {
+        "arcount",     "ardel",      "ardelrange",     "arget",      "argetrange",  "argrep",  "arinfo", "arinsert",
+        "arlastitems", "arlen",      "armget",         "armset",     "arnext",      "arop",    "arring", "arscan",
+        "arseek",      "arset",      "clusterscan",    "commandlog", "debug",       "hotkeys", "increx", "lolwut",
+        "pfdebug",     "pfselftest", "restore-asking", "trimslots",  "vadd",        "vcard",   "vdim",   "vemb",
+        "vgetattr",    "vinfo",      "vismember",      "vlinks",     "vrandmember", "vrange",  "vrem",   "vsetattr",
+        "vsim",        "xackdel",    "xcfgset",        "xdelex",     "xidmprecord", "xnack",   NULL};
     return cake__arg_index(name, names) >= 0;
+}
+
+static bool is_absent_subcommand(cake_slice_t target)
+{
+    static const char *const names[] = {"acl|load",       "acl|save",      "client|capa",  "client|import-source",
+                                        "latency|doctor", "latency|graph", "script|debug", NULL};
+    return cake__arg_index(target, names) >= 0;
 }
 
 static const char *check_target(cake__command_table_t *table, cake_slice_t target, bool grants)
@@ -129,7 +143,8 @@ static const char *check_target(cake__command_table_t *table, cake_slice_t targe
     if (command == NULL || command->group == GROUP_UNSUPPORTED || command->group == GROUP_CLUSTER)
         return NULL; /* Redis has more subcommands of CLUSTER than this server. */
     if (command->subcommands != NULL)
-        return cake__command_search(command->subcommands, argument) != NULL ? NULL : BAD_NAME;
+        return cake__command_search(command->subcommands, argument) != NULL || is_absent_subcommand(target) ? NULL
+                                                                                                            : BAD_NAME;
     return grants ? NULL : "A first argument can be allowed but not denied, unless it is a subcommand";
 }
 
@@ -145,6 +160,8 @@ static const char *add_command_rule(cake__buf_t *list, cake__command_table_t *ta
         const uint8_t byte = ((const uint8_t *)rule.data)[i + 1];
         lowercase[i] = (uint8_t)(byte >= 'A' && byte <= 'Z' ? byte + 32 : byte);
     }
+    if (cake__arg_is(target, "@array")) /* This server has no command of that category. */
+        return NULL;
     const char *problem = check_target(table, target, grants);
     if (problem != NULL)
         return problem;
@@ -226,10 +243,11 @@ static void selector_init(selector_draft_t *selector, const cake_alloc_t *alloc)
     *selector = (selector_draft_t){.commands.alloc = alloc, .keys.alloc = alloc, .channels.alloc = alloc};
 }
 
-static void selector_reset(selector_draft_t *selector)
+static void selector_reset(selector_draft_t *selector, bool opens_channels)
 {
     list_replace(&selector->commands, "-@all");
-    selector->keys.len = selector->channels.len = 0;
+    list_replace(&selector->channels, opens_channels ? "&*" : "");
+    selector->keys.len = 0;
 }
 
 /* Appends the encoding of a selector, and frees the selector. */
@@ -283,7 +301,7 @@ static const char *add_selector(user_draft_t *draft, const cake__acl_edit_t *edi
     selector_draft_t selector;
     const char *problem = NULL;
     selector_init(&selector, draft->selectors.alloc);
-    selector_reset(&selector);
+    selector_reset(&selector, draft->opens_channels);
     for (cake_slice_t rules = skip(edit->words[*at], 1);; rules = edit->words[++*at]) {
         const bool is_last = rules.len > 0 && first_byte(skip(rules, rules.len - 1)) == ')';
         rules.len -= is_last;
@@ -396,7 +414,7 @@ static const char *apply_user_rule(user_draft_t *draft, cake_slice_t rule)
         draft->user.is_on = draft->user.needs_no_password = false;
         draft->digest_count = draft->selectors.len = 0;
         draft->user.max_staleness_ms = 0;
-        selector_reset(&draft->root);
+        selector_reset(&draft->root, draft->opens_channels);
     } else if (rule.len > 0 && !cake__arg_is(rule, "sanitize-payload") && !cake__arg_is(rule, "alldbs")) {
         return apply_selector_rule(&draft->root, draft->table, rule);
     }
@@ -505,6 +523,9 @@ static bool set_user(const cake__acl_set_t *set, const cake__acl_edit_t *edit, u
     user_draft_t draft;
     draft_init(&draft, old, out->alloc);
     draft.table = edit->commands;
+    draft.opens_channels = edit->opens_channels;
+    if (old == &fresh)
+        selector_reset(&draft.root, draft.opens_channels);
     bool is_done = edit_user(&draft, edit, &permissions, outcome);
     if (is_done && revokes(old, &draft.user)) {
         draft.user.revocations++;

@@ -26,6 +26,7 @@ typedef struct cake__acl_edit {
     cake__command_table_t *commands;
     bool has_file;       /* The node has a users file. */
     bool has_file_admin; /* That file defines an administrator. */
+    bool opens_channels; /* A new user or selector starts with all channels, as with acl-pubsub-default allchannels. */
     /* Only a definition has the next two strings, which are optional and are described in file.h. */
     const char *denials, *password_rule;
 } cake__acl_edit_t;

@@ -58,6 +58,8 @@ static void rules_have_a_canonical_form(void **state)
         {"u ~* resetkeys ~a &* resetchannels", "user u off ~a resetchannels -@all"},
         {"u (+get ~a) ( +set )",
          "user u off resetchannels -@all (~a resetchannels -@all +get) (resetchannels -@all +set)"},
+        {"u +@all -acl|save -commandlog|get -vadd -@array",
+         "user u off resetchannels +@all -acl|save -commandlog|get -vadd"},
         {"u (+get) clearselectors", "user u off resetchannels -@all"},
         {"u on >a ~* &* +@all (+get) reset", "user u off resetchannels -@all"},
     };

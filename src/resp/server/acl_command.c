@@ -87,6 +87,7 @@ static void start_change(cake__resp_call_t *call, cake__acl_edit_t edit)
     const bool is_local =
         user != NULL && user->created == CAKE__ACL_CONFIGURED && user != &server->composed_default.user;
     edit.commands = &context->runtime.table;
+    edit.opens_channels = context->opens_channels;
     edit.has_file = context->users != NULL;
     edit.has_file_admin = is_local || has_administrator(context->users);
     const cake__command_t *command = cake__command_find(edit.commands, call->argv[0]);

@@ -251,7 +251,8 @@ void cake__users_stop(cake__resp_server_t *server)
 
 static cake__acl_set_t *parse_acl(const cake__redis_acl_t *acl, const cake_alloc_t *alloc, cake__acl_outcome_t *outcome)
 {
-    const cake__acl_file_t file = {acl->text, acl->denials, acl->password_rule, cake__server_commands};
+    const cake__acl_file_t file = {acl->text, acl->denials, acl->password_rule, cake__server_commands,
+                                   acl->opens_channels};
     return cake__acl_file_parse(&file, alloc, outcome);
 }
 
@@ -276,7 +277,8 @@ static void summarize_acl(const cake__acl_set_t *set, const cake__acl_set_t *unl
 
 int cake__redis_check_acl(const cake__redis_acl_t *acl, cake__redis_acl_summary_t *summary)
 {
-    const cake__redis_acl_t variants[] = {*acl, {acl->text, NULL, acl->password_rule}, {"", NULL, acl->password_rule}};
+    const cake__redis_acl_t variants[] = {
+        *acl, {acl->text, NULL, acl->password_rule, acl->opens_channels}, {"", NULL, acl->password_rule}};
     cake__acl_set_t *sets[CAKE_COUNT_OF(variants)] = {NULL};
     cake__acl_outcome_t outcome;
     bool is_valid = true;

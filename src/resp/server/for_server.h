@@ -28,6 +28,7 @@ typedef struct cake__redis_acl {
     const char *text;          /* The text has the format of an ACL file of Redis. */
     const char *denials;       /* Optional. These rules, such as "-keys -flushall", restrict every user. */
     const char *password_rule; /* Optional. These rules give the default user passwords, if that user needs none. */
+    bool opens_channels;       /* The users start with all channels, as with acl-pubsub-default allchannels. */
 } cake__redis_acl_t;
 
 typedef struct cake__redis_acl_summary {

@@ -111,6 +111,13 @@ static void format_cluster_enabled(const cake__session_t *session, char *out)
     (void)snprintf(out, CAKE__SETTING_TEXT, "%s", session->is_cluster ? "yes" : "no");
 }
 
+static const char *const channel_defaults[] = {"resetchannels", "allchannels", NULL};
+
+static void format_channel_default(const cake__session_t *session, char *out)
+{
+    (void)snprintf(out, CAKE__SETTING_TEXT, "%s", channel_defaults[session->context->opens_channels]);
+}
+
 /* ---- Changing values --------------------------------------------------------------------------------------------- */
 
 static const char *parse_events(cake_slice_t text, uint64_t *value)
@@ -170,6 +177,14 @@ static const char *change_output_limits(cake__resp_server_t *server, cake_slice_
     return cake__output_limits_parse(text, server != NULL ? &server->protection.output_limits : &unused);
 }
 
+static const char *change_channel_default(cake__resp_server_t *server, cake_slice_t text)
+{
+    const int choice = cake__arg_index(text, channel_defaults);
+    if (choice >= 0 && server != NULL)
+        server->context.opens_channels = choice == 1;
+    return choice >= 0 ? NULL : "argument(s) must be one of the following: allchannels, resetchannels";
+}
+
 /* ---- The table --------------------------------------------------------------------------------------------------- */
 
 #define MEMBER(name) .offset = offsetof(cake__resp_server_t, name), .size = sizeof((cake__resp_server_t *)NULL)->name
@@ -208,6 +223,10 @@ const cake__port_setting_t cake__settings[] = {
      .format = format_output_limits,
      .change = change_output_limits,
      MEMBER(protection.output_limits)},
+    {{"acl-pubsub-default"},
+     .format = format_channel_default,
+     .change = change_channel_default,
+     MEMBER(context.opens_channels)},
     {{"unixsocket"}, .format = format_socket_path},
     {{"unixsocketperm"}, .format = format_socket_mode},
     {{"slowlog-log-slower-than", -1, INT64_MAX}, MEMBER(context.statistics.slow_us)},

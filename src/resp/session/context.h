@@ -132,6 +132,7 @@ struct cake__resp_context {
     cake__changes_t changes;
     cake__buf_t messages; /* The messages are delivered once the step is written (channels.h). */
     unsigned events;      /* Only the event loop changes notify-keyspace-events. */
+    bool opens_channels;  /* acl-pubsub-default is allchannels. */
     int64_t cached_max;   /* CLIENT TRACKING remembers at most this many keys. */
     cake__statistics_t statistics;
     struct cake__scripts *scripts; /* The first script creates the Lua state. */
