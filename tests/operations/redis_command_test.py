@@ -111,7 +111,7 @@ def test_the_settings_of_a_file_take_effect(cluster: Cluster) -> None:
         client = Client(first.dir / "home/r.sock")
         assert "NOAUTH" in str(client("GET", "key")) and "WRONGPASS" in str(client("AUTH", "two"))
         assert client("AUTH", "two words") == client("SET", "key", "value") == b"OK"
-        assert "restart the nodes with another requirepass" in str(client("CONFIG", "SET", "requirepass", "new"))
+        assert "datacake config set requirepass" in str(client("CONFIG", "SET", "requirepass", "new"))
         for name, value in {"maxmemory": b"104857600", "maxmemory-policy": b"allkeys-lru", "maxclients": b"77",
                             "notify-keyspace-events": b"xE",
                             "client-output-buffer-limit": b"pubsub 1048576 1048576 5"}.items():

@@ -78,7 +78,9 @@ static bool check_node(const conversion_t *conversion, const survey_node_t *node
                            id);
     if (modes == NULL)
         return problem_set(conversion->problem, PROBLEM_FATAL,
-                           "node %u is not a datacake server of version 0.4.0 or later; upgrade or remove it", id);
+                           "node %u does not report its databases; if it is still starting, repeat the command; no "
+                           "database can change its mode while a node embeds the library or is older than 0.4.0",
+                           id);
     if (!node->member.is_self && conversion->attempt == 0 && is_so(modes, "is_converting"))
         return problem_set(conversion->problem, PROBLEM_FATAL,
                            "node %u is running another conversion; wait until it has ended", id);

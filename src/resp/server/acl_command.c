@@ -68,11 +68,10 @@ static void start_change(cake__resp_call_t *call, cake__acl_edit_t edit)
         return;
     for (size_t i = 0; i < (edit.verb == CAKE__ACL_SET_USER ? 1 : edit.count); i++) {
         if (cake__find_file_user(context, edit.words[i]) != NULL) {
-            cake__reply_error(
-                &call->reply,
-                "ERR user '%.*s' is defined in the --users file or by requirepass: edit the file with "
-                "`datacake user` and send SIGHUP to the server, or restart the nodes with another requirepass",
-                CAKE__QUOTED(edit.words[i]));
+            cake__reply_error(&call->reply,
+                              "ERR user '%.*s' is defined in the --users file or by requirepass: edit the file with "
+                              "`datacake user` and send SIGHUP to the server, or run `datacake config set requirepass`",
+                              CAKE__QUOTED(edit.words[i]));
             return;
         }
         if (cake__find_configured_user(context, edit.words[i]) != NULL && !changes_replicated_parts(server, &edit)) {
