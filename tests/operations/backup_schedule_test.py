@@ -205,7 +205,7 @@ def test_large_transfers_survive_or_report_faults(cluster: Cluster) -> None:
     assert not list(cluster.dir.glob("datacake-*"))
 
 
-def test_a_transfer_outlasts_throttling_expired_credentials_and_a_lost_response(cluster: Cluster) -> None:
+def test_a_transfer_outlasts_throttling_an_outage_expired_credentials_and_a_lost_response(cluster: Cluster) -> None:
     node = cluster.add()
     fill(node, 17)
     with MockS3() as s3:
@@ -214,8 +214,12 @@ def test_a_transfer_outlasts_throttling_expired_credentials_and_a_lost_response(
         def issue(token):
             credentials.write_text(f"[default]\naws_access_key_id=a\naws_secret_access_key=b\naws_session_token={token}")
             s3.token = token
+
+        def on_part():
+            issue(f"{len(s3.parts)}+")
+            s3.outage = 4 if len(s3.parts) == 1 else 0
         issue("first+")
-        s3.throttled, s3.fault, s3.on_part = 4, "lost-completion", lambda: issue(f"{len(s3.parts)}+")
+        s3.throttled, s3.fault, s3.on_part = 4, "lost-completion", on_part
         environment = s3_environment(s3.server_port, TMPDIR=str(cluster.dir), AWS_ACCESS_KEY_ID="",
                                      AWS_SHARED_CREDENTIALS_FILE=str(credentials))
         succeed(environment, "backup", "--data-dir", node.dir / "data", "s3://b/p")

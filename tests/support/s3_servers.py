@@ -92,6 +92,7 @@ class MockS3(http.server.ThreadingHTTPServer):
         self.parts: dict[int, bytes] = {}
         self.fault = ""
         self.throttled = 0  # This many further requests are throttled.
+        self.outage = 0  # This many further uploads get no response.
         self.token: str | None = None  # Any other session token has expired.
         self.on_part: Callable[[], object] = lambda: None
         self.is_stalled, self.is_closed = threading.Event(), threading.Event()
@@ -118,6 +119,8 @@ class MockHandler(http.server.BaseHTTPRequestHandler):
         self.send_header("Content-Length", str(len(body)))
         self.send_header("ETag", '"tag"')
         self.send_header("Connection", "close")
+        if status == 503:
+            self.send_header("Retry-After", "Sat, 01 Jan 2000 00:00:00 GMT")
         self.end_headers()
         self.wfile.write(body[:sent])
 
@@ -166,7 +169,10 @@ class MockHandler(http.server.BaseHTTPRequestHandler):
         number = int(query.get("partNumber", 0))
         if self.turn_away():
             return
-        if base64.b64decode(self.headers.get("Content-MD5", "")) != hashlib.md5(data, usedforsecurity=False).digest():
+        if self.server.outage > 0:
+            self.server.outage -= 1
+            self.close_connection = True
+        elif base64.b64decode(self.headers.get("Content-MD5", "")) != hashlib.md5(data, usedforsecurity=False).digest():
             self.reply_error(400, "InvalidRequest")
         elif self.server.fault == "stall":
             self.server.is_stalled.set()

@@ -29,6 +29,7 @@ typedef struct s3_client {
     char url[S3_VALUE_MAX + 512];
     /* The handle of libcurl keeps the connection open. The first request creates the handle. */
     void *curl;
+    bool has_responded; /* A later failure to connect is an outage, and not a wrong address. */
 } s3_client_t;
 
 typedef struct s3_request {

@@ -11,14 +11,14 @@
 #include <curl/curl.h>
 #include <expat.h>
 
-#define ATTEMPTS_MAX           4u
-#define THROTTLED_ATTEMPTS_MAX 9u /* The usual pauses add up to about a minute. */
-#define FIRST_PAUSE_MS         200u
-#define PAUSE_MAX_S            60
-#define PAUSE_STEP_NS          20000000L
-#define SILENCE_S              10u /* A server that has been silent for this long is reported as a delay. */
-#define CONNECT_TIMEOUT_S      10L
-#define CLEANUP_TIMEOUT_S      3L
+#define ATTEMPTS_MAX         4u
+#define PATIENT_ATTEMPTS_MAX 9u /* The usual pauses add up to about a minute. */
+#define FIRST_PAUSE_MS       200u
+#define PAUSE_MAX_S          60
+#define PAUSE_STEP_NS        20000000L
+#define SILENCE_S            10u /* A server that has been silent for this long is reported as a delay. */
+#define CONNECT_TIMEOUT_S    10L
+#define CLEANUP_TIMEOUT_S    3L
 /* A transfer fails if it is slower than STALL_BYTES per second for STALL_S. Joining the parts of an upload can take
  * minutes, during which the server sends almost nothing. */
 #define STALL_BYTES   1024L
@@ -211,6 +211,18 @@ static bool is_throttled(const exchange_t *exchange)
            strcmp(exchange->error_code, "SlowDown") == 0;
 }
 
+/* The status 100 precedes the response, and 502 and 504 come from a proxy that has not reached the server. */
+static bool is_unanswered(const exchange_t *exchange)
+{
+    return exchange->http_status < 200 || exchange->http_status == 502 || exchange->http_status == 504;
+}
+
+/* A server that has never responded probably has a wrong address, which the operator should learn quickly. */
+static bool is_outage(const exchange_t *exchange)
+{
+    return exchange->location->s3->has_responded && is_unanswered(exchange);
+}
+
 static bool is_temporary(const exchange_t *exchange)
 {
     const long status = exchange->http_status;
@@ -231,11 +243,15 @@ static bool has_new_credentials(const exchange_t *exchange)
 static int pause_before_retry(const exchange_t *exchange, unsigned failures)
 {
     const uint64_t start_ms = monotonic_ms(), usual_ms = (uint64_t)FIRST_PAUSE_MS << (failures - 1);
-    const uint64_t asked_s = exchange->retry_after_s < PAUSE_MAX_S ? (uint64_t)exchange->retry_after_s : PAUSE_MAX_S;
+    const curl_off_t after_s = exchange->retry_after_s; /* Before 8.12, libcurl reports a past date as negative. */
+    const uint64_t asked_s = after_s < 0 ? 0 : after_s < PAUSE_MAX_S ? (uint64_t)after_s : PAUSE_MAX_S;
     const uint64_t pause_ms = 1000 * asked_s > usual_ms ? 1000 * asked_s : usual_ms + start_ms % (usual_ms / 2);
     int status = 0;
     if (pause_ms >= UINT64_C(1000) * SILENCE_S)
-        report_delay(exchange->location, "throttles its clients, so the request pauses", (unsigned)(pause_ms / 1000));
+        report_delay(exchange->location,
+                     is_throttled(exchange) ? "throttles its clients, so the request pauses"
+                                            : "is unreachable, so the request pauses",
+                     (unsigned)(pause_ms / 1000));
     while (monotonic_ms() - start_ms < pause_ms && (status = location_check_canceled(exchange->location)) == 0)
         nanosleep(&(struct timespec){.tv_nsec = PAUSE_STEP_NS}, NULL);
     return status;
@@ -356,6 +372,7 @@ static void attempt_request(exchange_t *exchange, const char *url)
     else
         exchange->failure = location_fail(exchange->location, EXIT_OTHER, "out of memory");
     curl_easy_getinfo(curl, CURLINFO_RESPONSE_CODE, &exchange->http_status);
+    exchange->location->s3->has_responded |= !is_unanswered(exchange);
     curl_easy_getinfo(curl, CURLINFO_RETRY_AFTER, &exchange->retry_after_s);
     if (curl_easy_header(curl, "ETag", 0, CURLH_HEADER, -1, &etag) == CURLHE_OK)
         snprintf(exchange->request->etag, sizeof exchange->request->etag, "%s", etag->value);
@@ -375,7 +392,7 @@ int s3_send(location_t *location, s3_request_t *request)
     build_url(client, request, &url);
     if (url.failed || (client->curl == NULL && (client->curl = curl_easy_init()) == NULL))
         exchange.failure = location_fail(location, EXIT_OTHER, "out of memory");
-    for (unsigned failures = 0, throttlings = 0; exchange.failure == 0;) {
+    for (unsigned failures = 0, delays = 0; exchange.failure == 0;) {
         const uint64_t offset = exchange.delivered;
         exchange = (exchange_t){.location = location,
                                 .request = request,
@@ -386,13 +403,13 @@ int s3_send(location_t *location, s3_request_t *request)
         attempt_request(&exchange, url.data);
         /* The response to an earlier completion may have been lost. The caller reads the file back in any case. */
         const bool was_completed =
-            request->is_completion && failures + throttlings > 0 && strcmp(exchange.error_code, "NoSuchUpload") == 0;
+            request->is_completion && failures + delays > 0 && strcmp(exchange.error_code, "NoSuchUpload") == 0;
         if (exchange.failure != 0 || has_succeeded(&exchange) || was_completed)
             break;
         if (exchange.delivered - offset > PROGRESS_BYTES)
-            failures = throttlings = 0;
-        const unsigned count = is_throttled(&exchange) ? ++throttlings : ++failures;
-        if (failures == ATTEMPTS_MAX || throttlings == THROTTLED_ATTEMPTS_MAX || request->is_cleanup ||
+            failures = delays = 0;
+        const unsigned count = is_throttled(&exchange) || is_outage(&exchange) ? ++delays : ++failures;
+        if (failures == ATTEMPTS_MAX || delays == PATIENT_ATTEMPTS_MAX || request->is_cleanup ||
             !(is_temporary(&exchange) || has_new_credentials(&exchange)))
             exchange.failure = report_failure(&exchange);
         else
