@@ -406,5 +406,11 @@ def test_a_wrong_mode_of_the_voters_points_to_the_help(cluster: Cluster) -> None
                         "some"), 2, 'must be auto or manual, not "some"; see: datacake help acceptors')
 
 
+def test_a_stored_value_is_reported_if_it_overrides_a_flag_with_the_default(cluster: Cluster) -> None:
+    node = cluster.add(*REDIS, "--redis-db", "0=consistent", "--redis-maxmemory-policy", "noeviction")
+    change(node, "set", "maxmemory-policy", "allkeys-lru")
+    wait_finding(node, "setting_overridden", "advice", [1], "config unset maxmemory-policy")
+
+
 if __name__ == "__main__":
     sys.exit(main(globals()))

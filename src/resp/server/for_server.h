@@ -66,7 +66,8 @@ const char *cake__redis_check_value(cake__redis_value_t value);
 /* This struct describes a setting that the consistent databases can store for the whole cluster. */
 typedef struct cake__redis_shared {
     const char *name, *value;
-    const char *configured; /* This node was started with this value. NULL means the default. */
+    const char *configured; /* This node was started with this value. */
+    bool is_default;        /* That value is the default, which the node's configuration may also have named. */
     bool is_stored;
 } cake__redis_shared_t;
 

@@ -382,8 +382,8 @@ static int list_shared(void *arg)
         row->format_shared(cake__dataset_settings(consistent->status.settings), current_text);
         const cake__redis_shared_t shared = {.name = row->about.name,
                                              .value = current_text,
-                                             .configured =
-                                                 configured[row->shared] == unset[row->shared] ? NULL : configured_text,
+                                             .configured = configured_text,
+                                             .is_default = configured[row->shared] == unset[row->shared],
                                              .is_stored = (consistent->status.stored_settings >> row->shared & 1) != 0};
         listing->fn(&shared, listing->arg);
     }

@@ -56,9 +56,19 @@ static void add_description(json_t *list, description_t setting)
                                           is_overridden ? as_utf8(setting.configured) : NULL));
 }
 
-static void describe_shared(const cake__redis_shared_t *shared, void *list)
+typedef struct {
+    const args_t *flags;
+    json_t *list;
+} shared_listing_t;
+
+/* A flag that names the default is a choice too, such as noeviction for a job queue. */
+static void describe_shared(const cake__redis_shared_t *shared, void *arg)
 {
-    add_description(list, (description_t){shared->name, shared->value, shared->configured, shared->is_stored});
+    const shared_listing_t *listing = arg;
+    const flag_t *flag = cake__flag_of_directive(shared->name);
+    const bool is_configured = !shared->is_default || (flag != NULL && args_has(listing->flags, flag->name));
+    add_description(listing->list, (description_t){shared->name, shared->value,
+                                                   is_configured ? shared->configured : NULL, shared->is_stored});
 }
 
 static const char *string_of(const text_t *text)
@@ -93,7 +103,7 @@ json_t *node_settings_describe(node_settings_t *settings, cake_redis_t *redis)
 {
     json_t *list = json_array();
     if (redis != NULL)
-        (void)cake__redis_list_shared(redis, describe_shared, list);
+        (void)cake__redis_list_shared(redis, describe_shared, &(shared_listing_t){settings->flags, list});
     pthread_mutex_lock(&settings->lock);
     CLUSTER_SETTINGS_FOR_EACH(setting)
     {
