@@ -152,6 +152,7 @@ struct cake_group {
     cake__list_t check_link; /* The inventory has yet to compare the group with its register. */
     cake_group_t *namesake;  /* This is the next group with the same name. Only the first one is in by_name. */
     uint64_t lookup_ns;      /* The latest read of the group's register began at this time. */
+    uint64_t voters_ns;      /* A creation waits until this time for members that have no groups yet. It may be 0. */
     uint64_t confirmed_ns;   /* A read that began at this time has shown that the group is not deleted. It may be 0. */
     /* This is the node's latest member ID. It outlives the replica, so that a delayed invitation cannot revive a member
      * that has forgotten its votes. */

@@ -172,6 +172,20 @@ def test_a_refused_change_leaves_the_keys_and_the_mode(cluster: Cluster) -> None
     wait_for("the mode on the node that was down", lambda: modes_of(nodes) == {"cache"})
 
 
+def test_the_first_consistent_database_starts_with_all_of_its_voters_or_not_at_all(cluster: Cluster) -> None:
+    first, second, third = nodes = start(cluster, 3)
+    modes = modes_of(nodes, 5)
+    third.stop()
+    refused(first.run("config", "set", "db.5", "consistent"), 5, "node 3 is down", "nothing was changed")
+    assert modes_of([first, second], 5) == modes and first.is_ready() and second.is_ready()
+    third.start()
+    wait_for_all(nodes)
+    change(first, "set", "db.5", "consistent")
+    assert connect(second, 5)("SET", "order", "paid") == b"OK"
+    (group,) = first.ask("GET", "/groups").json()["groups"]
+    assert [member["voter"] for member in group["members"]] == [True] * 3
+
+
 def test_the_databases_are_closed_while_new_prefixes_are_checked(cluster: Cluster) -> None:
     """The edit of the file leaves the state of a node that has crashed during the check."""
     [node] = start(cluster, 1, "--redis-db", "0=cache")

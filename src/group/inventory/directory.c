@@ -11,11 +11,13 @@
 #include "group/inventory/directory.h"
 
 #include "group/inventory/inventory.h"
+#include "group/placement/placement.h"
 #include "group/replica.h"
 #include "register/registers.h"
 
 #define WARNING_MS   5000u
-#define RECHECKS_MAX 64u /* A recheck does not start while this many calls to the registers are running. */
+#define OPENING_MS   3000u /* A member that is opening its groups can host a replica within this time. */
+#define RECHECKS_MAX 64u   /* A recheck does not start while this many calls to the registers are running. */
 
 /* A write that outlasted a rescue of the registers could give the name a second descriptor. */
 static void call_register(cake_group_t *group, cake_register_request_t request, cake_register_fn fn)
@@ -83,6 +85,29 @@ static void write_descriptor(cake_group_t *group, const cake__group_descriptor_t
     cake__buf_free(&value);
 }
 
+/* The database may start on one node, because a cluster may have no other. It must not acknowledge writes on fewer
+ * disks than its replica count merely because further members have not connected yet. */
+static bool awaits_further_voters(cake_group_t *group, unsigned placed)
+{
+    const cake_node_t *node = group->groups->node;
+    bool awaits = false;
+    if (!cake__group_is_database(group) || placed >= group->replicas)
+        return false;
+    if (group->voters_ns == 0)
+        group->voters_ns = cake__groups_after_ms(group->groups, OPENING_MS);
+    for (size_t i = 0; i < node->told_count; i++) {
+        const cake_member_t *member = &node->told[i].member;
+        const cake__group_peer_t *peer = cake__group_peer_find(group->groups, member->node_id);
+        if (!cake__member_is_live(member) || (peer != NULL && cake__group_peer_can_host(peer, group)))
+            continue;
+        const bool is_announced = peer != NULL && peer->is_announced;
+        if (is_announced && !cake__group_peer_has_kind(peer, group->kind))
+            continue;
+        awaits |= group->groups->now_ns < group->voters_ns || (is_announced && !peer->is_up);
+    }
+    return awaits;
+}
+
 static void create_group(cake_group_t *group, uint64_t incarnation, uint64_t version)
 {
     char why[CAKE__GROUP_OBSTACLE_BYTES];
@@ -97,10 +122,12 @@ static void create_group(cake_group_t *group, uint64_t incarnation, uint64_t ver
                                            .kind = cake__slice_str(group->kind),
                                            .replicas = group->opened_replicas};
     group->replicas = group->opened_replicas;
-    if (cake__group_place(group, descriptor.id, &descriptor.config))
-        write_descriptor(group, &descriptor, version);
-    else
+    if (!cake__group_place(group, descriptor.id, &descriptor.config))
         explain_delay(group, "fewer than min_replicas nodes are up and have its kind of state machine");
+    else if (awaits_further_voters(group, descriptor.config.count))
+        explain_delay(group, "a live node that could be one of its voters has not connected yet");
+    else
+        write_descriptor(group, &descriptor, version);
 }
 
 /* Only a replica with the deletion in its log notifies the peers, because the tombstone may be that of another group
@@ -179,6 +206,7 @@ static bool use_register(cake_group_t *group, cake_slice_t value, uint64_t versi
             create_group(group, stored.incarnation, version);
     } else if (cake__group_learn(group->groups, value, &learned) == 0) {
         learned->confirmed_ns = group->lookup_ns;
+        group->voters_ns = 0;
     }
     return true;
 }

@@ -2,6 +2,7 @@
  * ctest: no-tsan: the simulated cluster has no threads */
 #include "group/cluster_test.h"
 #include "group/remote/remote.h"
+#include "group/replica.h"
 #include "register/calls.h"
 
 #define SETTLE_MS 6000u
@@ -726,6 +727,35 @@ static void a_restart_does_not_bring_back_a_split_that_has_ended(void **state)
     test_close(&test);
 }
 
+static void note_result(int err, cake_slice_t result, void *out)
+{
+    *(int *)out = err;
+}
+
+/* Nodes 2 and 3 are live, but open their groups a second after node 1 has begun to create the database. */
+static void the_database_starts_with_all_of_its_voters(void **state)
+{
+    test_cluster_t test = {0};
+    const cake_group_options_t options = {sizeof options, .replicas = 3, .min_replicas = 1};
+    cake_group_t *database;
+    int err = 1;
+    test_open(&test, 3);
+    for (int id = 2; id <= 3; id++)
+        assert_int_equal(cake_groups_close(test.nodes[id].groups), 0);
+    wait_ms(&test, 1000);
+    assert_int_equal(cake_group_open(test.nodes[1].groups, CAKE__DATABASE_GROUP, "tally", &options, &database), 0);
+    assert_int_equal(cake_group_submit_async(database, "", 0, note_result, &err), 0);
+    wait_ms(&test, 1000);
+    assert_int_equal(err, 1);
+    for (int id = 2; id <= 3; id++)
+        open_groups(&test, id);
+    while (err == 1)
+        wait_ms(&test, 1);
+    assert_int_equal(err, 0);
+    assert_int_equal(database->replica->raft.config.old_voters, 7);
+    test_close(&test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -743,6 +773,7 @@ int main(void)
         cmocka_unit_test(a_group_that_was_created_again_replaces_an_outdated_register),
         cmocka_unit_test(a_replica_that_missed_a_deletion_yields_to_the_next_group),
         cmocka_unit_test(nodes_that_cannot_call_themselves_create_a_group),
+        cmocka_unit_test(the_database_starts_with_all_of_its_voters),
         cmocka_unit_test(many_groups_share_one_inventory),
         cmocka_unit_test(a_node_of_the_previous_version_blocks_only_the_names_of_its_replicas),
         cmocka_unit_test(a_losing_descriptor_starts_no_second_group_after_a_rescue),

@@ -206,12 +206,33 @@ static int convert(db_change_t *change, conversion_request_t request)
     return has_succeeded ? 0 : refuse(change, result.problem.message);
 }
 
+/* The first consistent database needs its group, and no group can be created while a member is down. The nodes would
+ * be unready until then, and could not remove the database again. */
+static int check_first_database(db_change_t *change)
+{
+    survey_t survey = {0};
+    int err = change->http->options.redis_modes->consistent_dbs != 0 ? 0 : survey_take(change->http, &survey);
+    for (size_t i = 0; err == 0 && i < survey.count; i++) {
+        char reason[160];
+        (void)snprintf(reason, sizeof reason,
+                       "the first consistent database requires all nodes, but node %u is down or does not respond; "
+                       "start it, or remove it with datacake forget",
+                       survey.nodes[i].member.node_id);
+        if (survey.nodes[i].outcome == SURVEY_DOWN || survey.nodes[i].outcome == SURVEY_FAILED)
+            err = refuse(change, reason);
+    }
+    survey_free(&survey);
+    return err;
+}
+
 static int enter_dataset(db_change_t *change, const db_mode_t *current, const db_mode_t *target)
 {
     const conversion_host_t host = host_of(change->http);
     problem_t problem;
-    if (current->storage == STORAGE_NONE)
-        return store_consistent(change, target->keyspace, STORAGE_NONE);
+    if (current->storage == STORAGE_NONE) {
+        const int err = check_first_database(change);
+        return err != 0 ? err : store_consistent(change, target->keyspace, STORAGE_NONE);
+    }
     const conversion_request_t request = request_for(change, true, current->storage);
     const int err = take_lock(change);
     if (err != 0)
@@ -231,7 +252,7 @@ static void note_leader(const cake_groups_report_t *report, void *has_voters)
     *(bool *)has_voters = is_complete;
 }
 
-/* One node creates the group alone. Its disk must not have the only copy of the keys when the old ones are deleted. */
+/* The group may have started with too few nodes, and must have its voters when the old keys are deleted. */
 static int await_voters(db_change_t *change)
 {
     const uint64_t deadline_ms = monotonic_ms() + VOTERS_MS;

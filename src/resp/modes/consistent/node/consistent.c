@@ -240,7 +240,7 @@ int cake__consistent_open(cake__consistent_t *consistent, const cake_redis_optio
     return err;
 }
 
-/* The first node creates the group alone, and the group grows as other nodes join. */
+/* The first node of a cluster creates the group alone, and the group grows as other nodes join. */
 int cake__consistent_start(cake__consistent_t *consistent)
 {
     const cake_group_options_t options = {sizeof options, .replicas = consistent->replicas, .min_replicas = 1};
