@@ -1,4 +1,4 @@
-/* These tests check that a node is safe to stop only if its data center keeps its majority for local_quorum. */
+/* These tests check that a node is safe to stop only if the other replicas keep their majorities. */
 #include "cluster/sharded_test.h"
 
 #include <stdlib.h>
@@ -28,6 +28,26 @@ static void a_stop_must_leave_the_store_a_local_majority(void **state)
     cluster_crash(&voting.cluster, 6);
     assert_unsafe(&voting, 5, "the store in its data center would have no majority, because the vote of node 6 is");
     assert_int_equal(await_safety(&voting, 1, NULL), 0);
+    voting_close(&voting);
+}
+
+static void a_node_with_a_hung_disk_counts_as_down(void **state)
+{
+    voting_t voting = {0};
+    voting_open(&voting, 3);
+    refusing_t disk;
+    crash(&voting, 1);
+    refuse_documents(voting.cluster.members[1].storage, &disk, 0);
+    disk.ops.flags &= ~CAKE_STORAGE_INLINE;
+    restart(&voting, 1);
+    pass_ms(&voting, 5000);
+    assert_int_equal(await_safety(&voting, 2, NULL), 0);
+    cake__host_hang_disk(voting.cluster.members[1].host, true);
+    assert_int_equal(put_text(&voting.cluster, 2, "key", "value", CAKE_QUORUM), 0);
+    pass_ms(&voting, 5000);
+    assert_unsafe(&voting, 2, "the store would have no majority, because the vote of node 1 is");
+    cake__host_hang_disk(voting.cluster.members[1].host, false);
+    assert_int_equal(await_safety(&voting, 2, NULL), 0);
     voting_close(&voting);
 }
 
@@ -63,6 +83,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_stop_must_leave_the_store_a_local_majority),
+        cmocka_unit_test(a_node_with_a_hung_disk_counts_as_down),
         cmocka_unit_test(a_data_center_with_two_replicas_prevents_no_stop),
         cmocka_unit_test(a_stop_must_leave_a_shard_a_local_majority),
     };

@@ -27,6 +27,8 @@
 #include "store/documents/dead_ranges.h"
 #include "store/store.h"
 
+#define LAGS_MS 2000u /* A shorter timeout of the writes does not make a disk count as stuck any sooner. */
+
 #define CLOCK_META "clock"
 
 static void finish_batch(cake__commit_lane_t *lane, int err);
@@ -39,7 +41,7 @@ static int touch(cake__commit_lane_t *lane, cake__held_t *keyspace)
     if (keyspace->change != NULL)
         return 0;
     cake__held_t **touched =
-        cake__grow(store->alloc, lane->touched, lane->touched_count, &lane->touched_capacity, sizeof *touched);
+        cake__grow(store->alloc, lane->touched, lane->touched_count, &lane->touched_capacity, sizeof(cake__held_t *));
     if (touched == NULL)
         return CAKE_ENOMEM;
     lane->touched = touched;
@@ -545,6 +547,21 @@ bool cake__lanes_refuse(const cake_store_t *store)
     for (unsigned i = 0; i < store->lanes->count; i++)
         refuse |= store->lanes->all[i].room.err != 0;
     return refuse;
+}
+
+uint64_t cake__lane_busy_ms(const cake__commit_lane_t *lane)
+{
+    const bool is_busy = lane->is_busy && !lane->store->storage_fetches;
+    return is_busy ? (cake__now_ns(lane->store->env) - lane->busy_since_ns) / CAKE_NS_PER_MS : 0;
+}
+
+bool cake__lanes_are_stuck(const cake_store_t *store)
+{
+    const uint64_t limit_ms = cake__min_u64(cake__max_u64(store->options.timeout_ms, LAGS_MS), CAKE__LANE_HANGS_MS);
+    bool lags = false;
+    for (unsigned i = 0; i < store->lanes->count; i++)
+        lags |= cake__lane_busy_ms(&store->lanes->all[i]) >= limit_ms;
+    return lags || cake__lanes_refuse(store);
 }
 
 bool cake__lanes_are_idle(const cake_store_t *store)

@@ -69,10 +69,17 @@ typedef struct cake__lanes {
     cake_histogram_t commit_duration;
 } cake__lanes_t;
 
+#define CAKE__LANE_HANGS_MS 10000u /* A node is not ready while a batch has taken longer. */
+
 int cake__lanes_open(cake_store_t *store);
 void cake__lane_submit(cake__commit_lane_t *lane, cake__task_t *task);
 bool cake__lanes_are_idle(const cake_store_t *store);
 bool cake__lanes_refuse(const cake_store_t *store); /* the storage of one of them takes no documents (room.h) */
+/* Returns how long the running batch has taken, or 0. A storage that fetches values from other nodes may take long. */
+uint64_t cake__lane_busy_ms(const cake__commit_lane_t *lane);
+/* Returns whether the storage cannot acknowledge a write in time, because it is full, fails, lags or hangs. The other
+ * nodes then avoid this node, and do not count it when they decide whether they are safe to stop. */
+bool cake__lanes_are_stuck(const cake_store_t *store);
 void cake__lanes_free(cake_store_t *store);
 void cake__drain_lanes(void *store);
 

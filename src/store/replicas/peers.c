@@ -124,9 +124,10 @@ int cake__candidates(cake_store_t *store, const cake_candidate_t **out, size_t *
             if (!cake__peer_has_vote(peer))
                 continue;
             store->peers->candidates_are_placed &= peer->is_placed;
-            /* Nodes outside the cluster count for no majority yet: they are chosen last. */
-            store->peers->candidates[store->peers->candidate_count++] = (cake_candidate_t){
-                peer->node_id, peer->status, peer->is_degraded || cake__peer_is_outside(peer), peer->data_center};
+            /* Nodes outside the cluster count for no majority yet: they are chosen last. So are stuck disks. */
+            const bool is_last = peer->is_degraded || peer->refuses || cake__peer_is_outside(peer);
+            store->peers->candidates[store->peers->candidate_count++] =
+                (cake_candidate_t){peer->node_id, peer->status, is_last, peer->data_center};
         }
         store->peers->candidates_are_valid = true;
     }
@@ -224,6 +225,7 @@ cake__peer_t *cake__peer_heard(cake_store_t *store, const cake__hail_t *hail)
     peer->is_alone = hail->is_alone;
     peer->sees_new = hail->sees_new;
     peer->leads = hail->leads;
+    store->peers->candidates_are_valid &= peer->refuses == hail->refuses;
     peer->refuses = hail->refuses;
     peer->newest = cake__max_u64(hail->newest, peer->actor == hail->actor ? peer->newest : 0);
     cake__peer_hailed(peer, hail->tells_version);

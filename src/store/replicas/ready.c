@@ -8,8 +8,7 @@
 #include "store/replicas/settle.h"
 #include "store/store.h"
 
-#define MOST_NAMED 8u  /* nodes in one message */
-#define HANGS_S    10u /* a batch that takes longer: the disk hangs */
+#define MOST_NAMED 8u /* nodes in one message */
 
 typedef bool (*is_meant_fn)(const cake__peer_t *peer);
 
@@ -132,18 +131,11 @@ static void count_replicas(const cake_store_t *store, cake_readiness_t *out)
             name_peers(store, is_behind).text);
 }
 
-/* How long the batch under way takes already. A storage that fetches values from other nodes may take its time. */
-static uint64_t busy_s(const cake__commit_lane_t *lane)
-{
-    bool is_busy = lane->is_busy && !lane->store->storage_fetches;
-    return is_busy ? (cake__now_ns(lane->store->env) - lane->busy_since_ns) / CAKE_NS_PER_MS / 1000 : 0;
-}
-
 /* A lane whose storage takes no documents; NULL: there is none. */
 static const cake__commit_lane_t *find_stuck(const cake_store_t *store)
 {
     for (unsigned i = 0; i < store->lanes->count; i++) {
-        if (store->lanes->all[i].room.err != 0 || busy_s(&store->lanes->all[i]) >= HANGS_S)
+        if (store->lanes->all[i].room.err != 0 || cake__lane_busy_ms(&store->lanes->all[i]) >= CAKE__LANE_HANGS_MS)
             return &store->lanes->all[i];
     }
     return NULL;
@@ -159,7 +151,7 @@ static void say_stuck(const cake__commit_lane_t *lane, cake_readiness_t *out)
             cake_strerror(err));
     else
         say(out, CAKE_ETIMEDOUT, "this node's storage backend has not responded for %llu s: check the disk",
-            (unsigned long long)busy_s(lane));
+            (unsigned long long)cake__lane_busy_ms(lane) / 1000);
 }
 
 void cake__store_readiness(const cake_store_t *store, cake_readiness_t *out)

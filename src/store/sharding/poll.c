@@ -159,7 +159,7 @@ bool cake__shard_has_quorum_writes(cake__store_shard_t *shard, uint64_t age_ms)
  * would appear to be behind as well. A voter that hears nobody may be the one that is cut off. */
 bool cake__shard_is_behind(cake__store_shard_t *shard)
 {
-    if (cake__lanes_refuse(shard->store))
+    if (cake__lanes_are_stuck(shard->store))
         return true;
     if (cake__shard_has_quorum_writes(shard, CAKE__BEHIND_MS))
         return false;

@@ -88,11 +88,11 @@ void cake__put_hail(cake_store_t *store, cake__buf_t *out)
     cake__put_u16(out, cake_node_id(store->node));
     cake__put_u32(out, cake__node_run(store->node));
     cake__put_u64(out, store->actor);
-    cake__put_u8(out, (store->is_joined ? HAIL_JOINED : 0) | (store->options.no_compression ? 0 : HAIL_READS_PACKED) |
-                          (store->joining->sees_new ? HAIL_SEES_NEW : 0) |
-                          (cake__settle_is_outside(store) ? HAIL_ALONE : 0) |
-                          (cake__version_understands(&store->node->version, CAKE__FEATURE_TELLS) ? HAIL_TELLS : 0) |
-                          (cake__stamps_lead(store) ? HAIL_LEADS : 0) | (cake__lanes_refuse(store) ? HAIL_REFUSES : 0));
+    cake__put_u8(
+        out, (store->is_joined ? HAIL_JOINED : 0) | (store->options.no_compression ? 0 : HAIL_READS_PACKED) |
+                 (store->joining->sees_new ? HAIL_SEES_NEW : 0) | (cake__settle_is_outside(store) ? HAIL_ALONE : 0) |
+                 (cake__version_understands(&store->node->version, CAKE__FEATURE_TELLS) ? HAIL_TELLS : 0) |
+                 (cake__stamps_lead(store) ? HAIL_LEADS : 0) | (cake__lanes_are_stuck(store) ? HAIL_REFUSES : 0));
     cake__put_u32(out, cake__settle_told(store));
     cake__put_u64(out, store->documents->digest);
 }
