@@ -41,7 +41,8 @@ CAKE_API int cake_lmdb_open(const char *dir, const cake_lmdb_options_t *options,
 /* Copies the storage in directory `from` into the new directory `to`, as ops->backup does. The storage may be open in
  * another process, but not in this one. log may be NULL. CAKE_ECONFLICT: `to` exists. CAKE_ENOTFOUND: `from` has no
  * storage. CAKE_EBUSY: another copy to `to` is being made; or another process has just enlarged its map, try again; or
- * this process has the storage open or copies it already, and LMDB would forget its readers (only noticed on Linux). */
+ * this process has the storage open or copies it already, and LMDB would forget its readers (only noticed on Linux);
+ * or another process has the storage open, and `from` is mounted read-only. */
 CAKE_API int cake_lmdb_copy(const char *from, const char *to, const cake_log_t *log);
 
 #ifdef __cplusplus

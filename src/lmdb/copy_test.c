@@ -8,6 +8,7 @@
 
 #include <cmocka.h>
 #include <sys/socket.h>
+#include <sys/statvfs.h>
 #include <sys/syscall.h>
 #include <sys/wait.h>
 
@@ -29,6 +30,15 @@ __attribute__((visibility("default"))) ssize_t write(int fd, const void *data, s
     if (fn != NULL)
         fn();
     return syscall(SYS_write, fd, data, len);
+}
+
+static bool is_read_only;
+
+__attribute__((visibility("default"))) int fstatvfs(int fd, struct statvfs *mount)
+{
+    const int result = statvfs(dir.path, mount);
+    mount->f_flag |= is_read_only ? ST_RDONLY : 0;
+    return result;
 }
 
 /* All of them in one batch, with the same value. */
@@ -159,9 +169,31 @@ static void a_copy_is_whole_though_another_is_begun_meanwhile(void **state)
     assert_int_equal(waitpid(child, &status, 0), child);
 }
 
+static void a_read_only_mount_is_copied_only_while_no_process_writes(void **state)
+{
+    char copy[CAKE__PATH_MAX], byte;
+    int ends[2], status;
+    make_dir();
+    assert_int_equal(socketpair(AF_UNIX, SOCK_STREAM, 0, ends), 0);
+    const pid_t child = fork();
+    assert_true(child >= 0);
+    close(ends[child == 0 ? 0 : 1]);
+    if (child == 0)
+        be_the_other_process(ends[1]);
+    assert_int_equal(recv(ends[0], &byte, 1, 0), 1);
+    is_read_only = true;
+    assert_int_equal(cake__path_join(copy, dir.parent, "copy"), 0);
+    assert_int_equal(cake_lmdb_copy(dir.path, copy, &quiet), CAKE_EBUSY);
+    close(ends[0]);
+    assert_int_equal(waitpid(child, &status, 0), child);
+    copy_and_check(open_and_write);
+    is_read_only = false;
+}
+
 int main(void)
 {
-    const struct CMUnitTest tests[] = {cmocka_unit_test(a_copy_is_whole_though_the_storage_is_opened_meanwhile),
+    const struct CMUnitTest tests[] = {cmocka_unit_test(a_read_only_mount_is_copied_only_while_no_process_writes),
+                                       cmocka_unit_test(a_copy_is_whole_though_the_storage_is_opened_meanwhile),
                                        cmocka_unit_test(a_copy_of_a_backup_is_whole_though_that_is_opened_meanwhile),
                                        cmocka_unit_test(a_copy_is_whole_though_another_is_begun_meanwhile)};
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));

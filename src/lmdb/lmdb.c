@@ -3,8 +3,10 @@
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <sys/file.h>
 #include <sys/resource.h>
 #include <sys/stat.h>
+#include <sys/statvfs.h>
 #include <unistd.h>
 
 #include "base/bytes.h"
@@ -471,6 +473,21 @@ static int open_lock(const char *dir)
     return open(path, O_RDONLY | O_CREAT | O_CLOEXEC, CAKE__FILE_MODE);
 }
 
+/* On a read-only mount, LMDB cannot register a reader, so a writer on another mount would reuse the pages that are
+ * being copied. The shared lock, which ends with the descriptor, excludes such a writer. */
+static int exclude_hidden_writer(int fd, const char *dir, const cake_log_t *log)
+{
+    struct statvfs mount;
+    if (fstatvfs(fd, &mount) != 0 || (mount.f_flag & ST_RDONLY) == 0 || flock(fd, LOCK_SH | LOCK_NB) == 0 ||
+        errno != EWOULDBLOCK)
+        return 0;
+    cake__log(log, CAKE_LOG_ERROR,
+              "%s is mounted read-only, and LMDB cannot copy files that are in use through such a mount; mount the "
+              "directory writable, or stop its node",
+              dir);
+    return CAKE_EBUSY;
+}
+
 int cake_lmdb_copy(const char *from, const char *to, const cake_log_t *log)
 {
     char first[CAKE__PATH_MAX];
@@ -485,6 +502,8 @@ int cake_lmdb_copy(const char *from, const char *to, const cake_log_t *log)
         return err;
     int fd = open_lock(from);
     err = fd < 0 ? 0 : refuse_second_use(fd, from, log);
+    if (err == 0 && fd >= 0)
+        err = exclude_hidden_writer(fd, from, log);
     for (unsigned i = 0; i < lanes && err == 0; i++)
         err = copy_lane(from, i, copy.draft, log, &lanes);
     cake__close_fd(&fd);
