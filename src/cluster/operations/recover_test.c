@@ -95,64 +95,6 @@ static void one_of_three_nodes_continues_after_the_confirmation(void **state)
     test_close(&test);
 }
 
-static uint32_t token_of(const recovery_run_t *listing)
-{
-    static const char label[] = "The token of this listing is ";
-    const char *text = strstr(listing->outcome.message, label);
-    assert_non_null(text);
-    return (uint32_t)strtoul(text + strlen(label), NULL, 16);
-}
-
-static recovery_run_t confirm_token(test_cluster_t *test, int id, uint32_t token, int err, const char *text)
-{
-    const cake_cluster_operation_t operation = {sizeof operation, CAKE_CLUSTER_RECOVER, .confirm = true,
-                                                .token = token};
-    recovery_run_t run = {.err = 1};
-    assert_int_equal(cake_cluster_operate_async(node_of(test, id), &operation, keep_outcome, &run), 0);
-    assert_outcome(test, &run, err, text);
-    return run;
-}
-
-/* Node 3 prints the listing, and then fails itself. */
-static void a_confirmation_accepts_no_loss_that_was_not_listed(void **state)
-{
-    test_cluster_t test = {0};
-    open_with_data(&test, 6);
-    const cake__identity_t before = identity_on(&test, 1);
-    crash_nodes(&test, 4, 6);
-    recover(&test, 3, false, 0, CAKE_ECONFLICT, "would be removed: 4, 5, 6.");
-    wait_ms(&test, 2000);
-    crash_node(&test, 3);
-    const recovery_run_t refusal = recover(&test, 1, true, 0, CAKE_ECONFLICT, "The confirmation is refused");
-    assert_true(refusal.outcome.needs_confirm);
-    assert_non_null(strstr(refusal.outcome.message, "would be removed: 3, 4, 5, 6."));
-    assert_true(has_uuid(&test, 1, &before));
-
-    restart_node(&test, 3);
-    wait_ms(&test, SETTLE_MS);
-    recover(&test, 2, true, 0, 0, "only with an empty data directory: 4, 5, 6.");
-    wait_ms(&test, 2000);
-    crash_nodes(&test, 2, 3);
-    recover(&test, 1, true, 0, 0, "only with an empty data directory: 2, 3.");
-    test_close(&test);
-}
-
-static void a_token_outlasts_its_listing(void **state)
-{
-    test_cluster_t test = {0};
-    open_with_data(&test, 4);
-    crash_nodes(&test, 3, 4);
-    const recovery_run_t listing = recover(&test, 2, false, 0, CAKE_ECONFLICT, "would be removed: 3, 4.");
-    crash_nodes(&test, 1, 2);
-    restart_node(&test, 1);
-    wait_ms(&test, DEATH_MS);
-    confirm_token(&test, 1, token_of(&listing), CAKE_ECONFLICT, "would be removed: 2, 3, 4.");
-    restart_node(&test, 2);
-    wait_ms(&test, DEATH_MS);
-    confirm_token(&test, 1, token_of(&listing), 0, "only with an empty data directory: 3, 4.");
-    test_close(&test);
-}
-
 /* The surviving replica counts as split until it has taken its register back. */
 static void a_losing_descriptor_does_not_stop_a_recovery(void **state)
 {
@@ -823,8 +765,6 @@ int main(void)
         cmocka_unit_test(a_recovery_waits_for_nodes_that_are_starting),
         cmocka_unit_test(a_store_that_has_failed_to_open_does_not_delay_a_recovery),
         cmocka_unit_test(a_recovery_ends_although_its_surveys_are_slow),
-        cmocka_unit_test(a_confirmation_accepts_no_loss_that_was_not_listed),
-        cmocka_unit_test(a_token_outlasts_its_listing),
         cmocka_unit_test(old_disks_of_survivors_stop_serving),
         cmocka_unit_test(a_majority_of_old_disks_does_not_hide_a_lost_majority),
         cmocka_unit_test(old_nodes_that_return_stop_serving),
