@@ -1,7 +1,8 @@
 /* record.c: see record.h.
  *
- *   record         replicas u8, database_replicas u8, count u8, decommissions, and during a pause the byte 1; readers
- *                  ignore further bytes
+ *   record         replicas u8, database_replicas u8, count u8, decommissions, [is_paused u8, [losses]]; readers ignore
+ *                  further bytes
+ *   losses         time u64, registers u8, database u8, rescued groups u16, emptied groups u16
  *   decommission   node ID u16, stage u8, may_shrink u8, storage u64
  *   published      set u64, rescue u64, version u64, record */
 #include "register/record.h"
@@ -27,8 +28,26 @@ static void put_record(cake__buf_t *out, const cake__record_t *record)
         cake__put_u8(out, record->decommissions[i].may_shrink);
         cake__put_u64(out, record->decommissions[i].storage);
     }
-    if (record->is_paused)
-        cake__put_u8(out, 1);
+    const cake__recorded_losses_t *losses = &record->losses;
+    if (record->is_paused || losses->time_ms != 0)
+        cake__put_u8(out, record->is_paused);
+    if (losses->time_ms == 0)
+        return;
+    cake__put_u64(out, losses->time_ms);
+    cake__put_u8(out, losses->registers);
+    cake__put_u8(out, losses->database);
+    cake__put_u16(out, losses->rescued_groups);
+    cake__put_u16(out, losses->emptied_groups);
+}
+
+static cake__recorded_losses_t get_losses(cake__reader_t reader)
+{
+    cake__recorded_losses_t losses = {.time_ms = cake__get_u64(&reader)};
+    losses.registers = cake__get_u8(&reader);
+    losses.database = cake__get_u8(&reader);
+    losses.rescued_groups = cake__get_u16(&reader);
+    losses.emptied_groups = cake__get_u16(&reader);
+    return reader.err == 0 ? losses : (cake__recorded_losses_t){0};
 }
 
 static bool get_record(cake__reader_t *reader, cake__record_t *record)
@@ -48,6 +67,7 @@ static bool get_record(cake__reader_t *reader, cake__record_t *record)
         decommission->storage = cake__get_u64(reader);
     }
     record->is_paused = cake__reader_left(reader) > 0 && cake__get_u8(reader) != 0;
+    record->losses = get_losses(*reader);
     return is_valid && reader->err == 0;
 }
 

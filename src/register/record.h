@@ -24,10 +24,22 @@ typedef struct cake__decommission {
     bool may_shrink; /* The node's votes end even if no other node can take them. */
 } cake__decommission_t;
 
+/* How much a part of the cluster may have lost in a recovery. */
+typedef enum cake__extent { CAKE__LOST_NOTHING, CAKE__LOST_WRITES, CAKE__LOST_ALL } cake__extent_t;
+
+/* The plans of the shards record their own losses, with the hash slots. */
+typedef struct cake__recorded_losses {
+    uint64_t time_ms;            /* The latest recovery has recorded a loss at this Unix time, unless it is 0. */
+    uint8_t registers, database; /* These members hold a cake__extent_t. */
+    uint16_t rescued_groups;     /* This many other groups or shards have continued from one replica. */
+    uint16_t emptied_groups;     /* This many groups of programs have started again empty. */
+} cake__recorded_losses_t;
+
 typedef struct cake__record {
     uint8_t replicas;          /* An operator has chosen this number of voters, unless it is 0. */
     uint8_t database_replicas; /* The database was created with this count. If it is not 0, it follows the voters. */
     bool is_paused;            /* An operator has stopped the moves that only improve the placement of data. */
+    cake__recorded_losses_t losses;
     uint8_t count;
     cake__decommission_t decommissions[CAKE__DECOMMISSIONS_MAX]; /* The oldest decommission is first. */
 } cake__record_t;

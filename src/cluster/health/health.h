@@ -145,7 +145,7 @@ void cake__health_check_port(cake__assessment_t *assessment);
 void cake__health_check_store_reads(cake__assessment_t *assessment);
 void cake__health_check_store(cake__assessment_t *assessment);
 /* Returns whether a loss at this Unix time is still a finding. The time 0 stands for no loss. */
-bool cake__health_shows_loss(const cake__assessment_t *assessment, uint64_t loss_ms);
+bool cake__health_shows_loss(const cake_node_t *node, uint64_t loss_ms);
 /* These two functions say whether the peer acknowledges quorum writes, and whether it has responded to the probe. */
 struct cake__peer;
 bool cake__health_peer_is_fit(const struct cake__peer *peer);

@@ -163,12 +163,49 @@ static void check_missing_voters(cake__assessment_t *assessment)
         assessment->node->id, why[0] != 0 ? " It reports: " : "", why);
 }
 
+static void report_loss(cake__assessment_t *assessment, const char *code, const char *loss)
+{
+    cake__assessment_report(
+        assessment, (cake__problem_t){code, CAKE_SEVERITY_WARNING, .nodes = &(cake__node_set_t){.count = 0}},
+        "%s in a recovery within the last 24 hours.\n"
+        "Write the missing data again, or restore it from a backup. This finding ends a day after the recovery.",
+        loss);
+}
+
+static void check_recorded_losses(cake__assessment_t *assessment)
+{
+    const cake__recorded_losses_t *losses = &cake__record(assessment->parts.registers)->losses;
+    char groups[128];
+    if (!cake__health_shows_loss(assessment->node, losses->time_ms))
+        return;
+    if (losses->database != CAKE__LOST_NOTHING)
+        report_loss(assessment, "database_loss_confirmed",
+                    losses->database == CAKE__LOST_ALL
+                        ? "The unsharded consistent databases have lost all their keys"
+                        : "The unsharded consistent databases may have lost their latest writes");
+    if (losses->registers != CAKE__LOST_NOTHING)
+        report_loss(assessment, "registers_data_lost",
+                    losses->registers == CAKE__LOST_ALL ? "All registers and locks were lost"
+                                                        : "The registers and locks may have lost their latest changes");
+    if (losses->emptied_groups > 0) {
+        (void)snprintf(groups, sizeof groups, "%u group%s lost all data", losses->emptied_groups,
+                       losses->emptied_groups == 1 ? " has" : "s have");
+        report_loss(assessment, "group_data_lost", groups);
+    }
+    if (losses->rescued_groups > 0) {
+        (void)snprintf(groups, sizeof groups, "%u %s may have lost the latest writes", losses->rescued_groups,
+                       losses->rescued_groups == 1 ? "group or shard" : "groups or shards");
+        report_loss(assessment, "group_data_lost", groups);
+    }
+}
+
 void cake__health_check_registers(cake__assessment_t *assessment)
 {
     cake_registers_t *registers = assessment->parts.registers;
     char why[CAKE_REGISTER_MESSAGE_MAX];
     if (registers == NULL)
         return;
+    check_recorded_losses(assessment);
     if (cake__configuration(registers)->set == 0) {
         check_missing_voters(assessment);
         check_forming(assessment);

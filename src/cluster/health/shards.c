@@ -117,7 +117,7 @@ static void check_losses(cake__assessment_t *assessment, const cake__sharded_t *
     bool has_survivors = false;
     for (unsigned i = 0; i < keyspace->definition.shard_count; i++) {
         const cake__store_shard_t *shard = &keyspace->shards[i];
-        if (cake__health_shows_loss(assessment, shard->layout.loss_ms) && !cake__shard_is_lost(shard))
+        if (cake__health_shows_loss(assessment->node, shard->layout.loss_ms) && !cake__shard_is_lost(shard))
             cake__shard_tally_add(&continued, shard);
         if (cake__shard_is_set_aside(shard))
             cake__shard_tally_add(&set_aside, shard);

@@ -115,15 +115,15 @@ static void check_writes(cake__assessment_t *assessment, const cake_readiness_t 
             assessment->node->id);
 }
 
-bool cake__health_shows_loss(const cake__assessment_t *assessment, uint64_t loss_ms)
+bool cake__health_shows_loss(const cake_node_t *node, uint64_t loss_ms)
 {
-    const uint64_t now_ms = cake__wall_ms(assessment->node->env);
+    const uint64_t now_ms = cake__wall_ms(node->env);
     return loss_ms != 0 && now_ms - cake__min_u64(now_ms, loss_ms) < LOSS_SHOWN_MS;
 }
 
 static void check_loss(cake__assessment_t *assessment)
 {
-    if (cake__health_shows_loss(assessment, assessment->parts.store->settling->loss_ms))
+    if (cake__health_shows_loss(assessment->node, assessment->parts.store->settling->loss_ms))
         cake__assessment_report(
             assessment,
             (cake__problem_t){"store_data_lost", CAKE_SEVERITY_WARNING, .nodes = &(cake__node_set_t){.count = 0}},

@@ -1,6 +1,7 @@
 /* recover.c runs the steps of a recovery in the order that recover.h describes. */
 #include "cluster/operations/recover.h"
 
+#include "cluster/health/health.h"
 #include "cluster/operations/listing.h"
 #include "cluster/operations/sentence.h"
 #include "cluster/shard_port.h"
@@ -401,7 +402,7 @@ static int rescue_registers(cake__operation_t *operation)
     cake__operation_say(operation, 0, "%s",
                         has_survivor ? "Registers and locks continue, but may lack their latest changes."
                                      : "Registers and locks start again empty, because no voter has survived.");
-    recovery->has_rescued_registers = true;
+    recovery->registers_loss = has_survivor ? CAKE__LOST_WRITES : CAKE__LOST_ALL;
     recovery->intent.has_written = false;
     return CAKE__OPERATION_WAITS;
 }
@@ -421,6 +422,15 @@ static int finish_fencing(cake__operation_t *operation)
     return assess(operation).are_registers_stuck ? rescue_registers(operation) : CAKE__OPERATION_WAITS;
 }
 
+/* The loss of an earlier recovery, which may have been interrupted, stays reported. */
+static cake__recorded_losses_t merge_losses(cake__recorded_losses_t earlier, cake__recorded_losses_t later)
+{
+    return (cake__recorded_losses_t){later.time_ms, (uint8_t)cake__max_u64(earlier.registers, later.registers),
+                                     (uint8_t)cake__max_u64(earlier.database, later.database),
+                                     (uint16_t)cake__max_u64(earlier.rescued_groups, later.rescued_groups),
+                                     (uint16_t)cake__max_u64(earlier.emptied_groups, later.emptied_groups)};
+}
+
 /* A group that has kept its majority must lose the removed nodes too. The write also proves that a rescue of the
  * registers is durable, because a voter stores its configuration with every write. A read would not prove that. */
 static int write_record(cake__operation_t *operation)
@@ -433,6 +443,10 @@ static int write_record(cake__operation_t *operation)
                                     : CAKE__OPERATION_WAITS;
     }
     cake__record_t next = *cake__record(operation->parts.registers);
+    if (!cake__health_shows_loss(operation->node, next.losses.time_ms))
+        next.losses = (cake__recorded_losses_t){0};
+    if (recovery->losses.time_ms != 0)
+        next.losses = merge_losses(next.losses, recovery->losses);
     if (recovery->survivors.len > 0)
         (void)cake__confirm_removals(operation->parts.registers, &next);
     return cake__intent_write(&recovery->intent, &next);
@@ -454,7 +468,7 @@ static int choose_first_voters(cake__operation_t *operation)
 /* A plan without a new UUID has no survivors. A rescue could then create a second database in a partition. */
 static int repair(cake__operation_t *operation)
 {
-    const cake__recovery_t *recovery = operation->state;
+    cake__recovery_t *recovery = operation->state;
     const cake__cluster_parts_t *parts = &operation->parts;
     const damage_t damage = assess(operation);
     if (recovery->survivors.len == 0 && has_lost_majority(operation, &damage))
@@ -465,11 +479,17 @@ static int repair(cake__operation_t *operation)
         return cake__operation_wait(operation, "storing the removal of the lost nodes");
     /* A lost node may have proposed a change of the voters. The survivors find and must follow that proposal when they
      * replace a voter, even if most of the next voters are lost. */
-    if (damage.are_registers_stuck && !recovery->has_rescued_registers &&
+    if (damage.are_registers_stuck && recovery->registers_loss == CAKE__LOST_NOTHING &&
         cake__configuration(parts->registers)->new != 0)
         return rescue_registers(operation);
-    if (damage.has_no_voters)
+    if (damage.has_no_voters) {
+        recovery->registers_loss = CAKE__LOST_ALL;
         return choose_first_voters(operation);
+    }
+    if (cake__recovery_add_losses(recovery, &recovery->losses)) { /* The record has each loss before it happens. */
+        recovery->losses.time_ms = cake__wall_ms(operation->node->env);
+        recovery->intent.has_written = false;
+    }
     if (parts->registers != NULL && cake__configuration(parts->registers)->set != 0 && !recovery->intent.has_written)
         return write_record(operation);
     if (cake__shards_await_replacement(operation, 0))

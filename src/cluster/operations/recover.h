@@ -57,14 +57,15 @@ typedef struct cake__recovery {
     cake__recovery_stage_t stage;
     cake__roll_t roll;
     cake__group_list_t groups;
-    bool has_rescued_registers;
-    bool has_survey;    /* No step has acted on the latest survey yet. */
-    uint64_t survey_ns; /* The next survey starts at this time. */
-    int err;            /* The latest survey is incomplete because of this local error, or 0. */
+    cake__extent_t registers_loss; /* This recovery has rescued the registers, unless they have lost nothing. */
+    bool has_survey;               /* No step has acted on the latest survey yet. */
+    uint64_t survey_ns;            /* The next survey starts at this time. */
+    int err;                       /* The latest survey is incomplete because of this local error, or 0. */
     uint16_t hostless;  /* This live node is a member of a group, but has not opened its groups. It may be 0. */
     uint64_t hosted_ns; /* The latest survey without such a node has ended at this time. */
     uint64_t silent_ns; /* A live node was last found silent or starting at this time, unless it is 0. */
     cake__intent_t intent;
+    cake__recorded_losses_t losses; /* These are the losses of this recovery so far. */
     cake__buf_t survivors; /* These are the IDs of the nodes that need the new UUID, as an array of uint16_t. */
 } cake__recovery_t;
 
@@ -105,6 +106,8 @@ typedef enum cake__group_need {
 cake__group_need_t cake__recovery_need(const cake__recovered_group_t *group);
 /* Notes the groups whose damaged replicas the plan lists. A damage that appears later needs another confirmation. */
 void cake__recovery_plan_erasures(const cake__recovery_t *recovery);
+/* Adds the losses that the groups are about to suffer. Returns whether *losses has changed. */
+bool cake__recovery_add_losses(const cake__recovery_t *recovery, cake__recorded_losses_t *losses);
 /* Adds the lines that say what the recovery would do to the groups. */
 void cake__recovery_describe_plan(cake__operation_t *operation);
 /* Starts the missing actions. Returns CAKE__OPERATION_WAITS, or the result of the recovery with its message. */

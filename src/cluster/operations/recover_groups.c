@@ -3,6 +3,7 @@
 
 #include "cluster/operations/listing.h"
 #include "cluster/shard_port.h"
+#include "group/group.h"
 
 #include <inttypes.h>
 
@@ -41,6 +42,32 @@ void cake__recovery_plan_erasures(const cake__recovery_t *recovery)
         group->is_erasable = !group->has_old_damage && group->survey.latest.informed.leader == 0 &&
                              cake__survey_is_damaged(&group->survey, &group->terms);
     }
+}
+
+/* The counts never fall, although each repair removes a group from the next survey. */
+bool cake__recovery_add_losses(const cake__recovery_t *recovery, cake__recorded_losses_t *losses)
+{
+    cake__extent_t database = CAKE__LOST_NOTHING;
+    uint16_t rescued = 0, emptied = 0;
+    CAKE__RECOVERED_GROUPS_FOR_EACH(group, recovery)
+    {
+        const cake__group_need_t need = cake__recovery_need(group);
+        const bool loses_writes = need == CAKE__NEEDS_RESCUE;
+        const bool loses_all = need == CAKE__NEEDS_ERASURE || need == CAKE__NEEDS_DELETION;
+        if (strcmp(group->name, HOME_GROUP) == 0) {
+            database = loses_all ? CAKE__LOST_ALL : loses_writes ? CAKE__LOST_WRITES : CAKE__LOST_NOTHING;
+            continue;
+        }
+        rescued += loses_writes && rescued < UINT16_MAX;
+        emptied += loses_all && !cake__is_shard_name(group->name) && emptied < UINT16_MAX;
+    }
+    const bool is_news = recovery->registers_loss > losses->registers || database > losses->database ||
+                         rescued > losses->rescued_groups || emptied > losses->emptied_groups;
+    losses->registers = (uint8_t)cake__max_u64(losses->registers, recovery->registers_loss);
+    losses->database = (uint8_t)cake__max_u64(losses->database, database);
+    losses->rescued_groups = (uint16_t)cake__max_u64(losses->rescued_groups, rescued);
+    losses->emptied_groups = (uint16_t)cake__max_u64(losses->emptied_groups, emptied);
+    return is_news;
 }
 
 /* ---- Messages ---------------------------------------------------------------------------------------------------- */

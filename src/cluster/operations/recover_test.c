@@ -92,6 +92,8 @@ static void one_of_three_nodes_continues_after_the_confirmation(void **state)
     wait_ms(&test, 3 * SETTLE_MS);
     assert_three_healthy_voters(&test, 3);
     assert_serving(&test, 3, 6);
+    assert_finding(&test, 3, "registers_data_lost", "may have lost their latest changes");
+    assert_finding(&test, 3, "group_data_lost", "1 group or shard may have lost");
     test_close(&test);
 }
 

@@ -351,8 +351,9 @@ static void require_service(cake__catastrophe_t *catastrophe, cake__trial_node_t
 
 static void note_loss_finding(const cake_finding_t *finding, void *is_reported)
 {
-    *(bool *)is_reported |=
-        strcmp(finding->code, "shard_data_lost") == 0 || strcmp(finding->code, "database_loss_confirmed") == 0;
+    const bool is_of_shard = strncmp(finding->cause, "Shard ", strlen("Shard ")) == 0;
+    *(bool *)is_reported |= strcmp(finding->code, "shard_data_lost") == 0 ||
+                            (is_of_shard && strcmp(finding->code, "database_loss_confirmed") == 0);
 }
 
 static void check_loss_is_reported(const cake__catastrophe_t *catastrophe)

@@ -356,7 +356,7 @@ static void check_losses(const cake__consistent_t *consistent, cake__assessment_
 {
     const cake__shard_plan_t *plan = &consistent->sharding.plan;
     for (const cake__shard_loss_t *loss = plan->losses; loss < plan->losses + plan->loss_count; loss++) {
-        if (cake__health_shows_loss(assessment, loss->time_ms))
+        if (cake__health_shows_loss(assessment->node, loss->time_ms))
             cake__assessment_report(
                 assessment, (cake__problem_t){"database_loss_confirmed", CAKE_SEVERITY_WARNING},
                 "Shard %u of the Redis databases has lost the keys of %" PRIu64
