@@ -123,6 +123,22 @@ def check_refusals(cluster, node, backup):
         refused(stranger.run("restore", local, "--db", "1"), 5, "the files of one node")
 
 
+def test_a_deleted_sharded_keyspace_is_not_restored_without_its_shards(cluster):
+    node = start(cluster, 1)
+    create_sharded(node, "orders")
+    assert node.put("orders", "1", b"paid").status == 200
+    succeed(node.run("backup", cluster.dir / "backup"))
+    succeed(node.run("keyspace", "delete", "orders"))
+    restore = ["restore", cluster.dir / "backup", "--keyspace", "orders"]
+    wait_for("the end of the deletion", lambda: not node.ask("GET", "/cluster/shards").json()["store"]["keyspaces"])
+    refused(node.run(*restore), 2, "datacake keyspace create orders")
+    assert "every node will store all of keyspace old" in node.run(*restore, "--as", "old").err
+    refused(node.run(*restore, "--match", "1", "--match", "2"), 2, "--match is given with different values")
+    create_sharded(node, "orders")
+    succeed(node.run(*restore))
+    assert node.get("orders", "1").body == b"paid"
+
+
 def test_a_restore_keeps_types_and_ttls(cluster):
     node = start(cluster, 1, "0=consistent", "1=data", "2=data", "3=strong")
     create_sharded(node, "redis-2")

@@ -167,6 +167,31 @@ static int check_origin(const restore_t *restore, const cake__backup_info_t *inf
         *uuid != 0 ? "cluster " : "an unknown cluster", uuid, restore->uuid);
 }
 
+/* A keyspace is usually sharded because it does not fit on one disk, and cannot be sharded once it has documents. */
+static int check_sharding(const restore_t *restore)
+{
+    const contents_t *contents = &restore->contents;
+    const args_t *args = restore->job.args;
+    json_t *root = NULL;
+    bool is_sharded = false;
+    if (contents->kind != PART_KEYSPACE || contents->pages == NULL)
+        return 0;
+    const int status = fetch_json(args, "GET", "/cluster/shards", &root);
+    const json_t *keyspaces = json_object_get(json_object_get(root, "store"), "keyspaces");
+    for (size_t i = 0; i < json_array_size(keyspaces); i++)
+        is_sharded |= strcmp(text_of(json_array_get(keyspaces, i), "name"), restore->target) == 0;
+    json_decref(root);
+    if (status != 0 || is_sharded)
+        return status;
+    if (args_has(args, "as") || args_has(args, "confirm"))
+        return fail(args, 0, "warning: keyspace %s was sharded, but every node will store all of keyspace %s",
+                    contents->keyspace, restore->target);
+    return fail(args, EXIT_USAGE,
+                "keyspace %s is sharded in the backup, but not in the cluster, so nothing was changed; first run "
+                "datacake keyspace create %s, or add --confirm to store all of its keys on every node",
+                restore->target, restore->target);
+}
+
 static int print_plan(const restore_t *restore, const cake__backup_info_t *info)
 {
     const contents_t *contents = &restore->contents;
@@ -220,6 +245,7 @@ static int restore_in_child(const draft_job_t *job, cake__backup_info_t *info)
     job_allow_interruption(true);
     int status = contents_open(contents, info);
     status = status != 0 ? status : check_origin(&restore, info);
+    status = status != 0 ? status : check_sharding(&restore);
     if (status == 0 && contents->kind == PART_DATABASE)
         status = destination_open_database(job->args, contents->db, &restore.destination);
     else if (status == 0)
