@@ -200,7 +200,7 @@ CAKE_API int cake_groups_open(cake_node_t *node, const cake_groups_options_t *op
 /* Transfers the leadership of this node's groups to other nodes, waits for running callbacks, and frees everything.
  * Requests in progress fail with CAKE_ECLOSED or CAKE_EUNCERTAIN. groups may be NULL. cake_node_stop does the same.
  *
- * The call blocks. Returns 0 or CAKE_EDEADLK. */
+ * The call blocks. Returns 0, CAKE_EBUSY while a Redis port uses the groups, or CAKE_EDEADLK. */
 CAKE_API int cake_groups_close(cake_groups_t *groups);
 
 /* These options apply when a group is created. Initialize the struct with CAKE_GROUP_OPTIONS_INIT. */

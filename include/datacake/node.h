@@ -161,7 +161,7 @@ CAKE_API int cake_node_start(const cake_node_config_t *config, cake_node_t **nod
  * whether or not later ones have stopped. The library's own (their names begin with "datacake.") stay until all have
  * answered.
  * Must not be called from a CAKE_RPC_BLOCKING handler, not even after its answer: it would wait for itself. Have
- * another thread do it. */
+ * another thread do it. CAKE_EBUSY: the node belongs to an instance, which cake_instance_close stops. */
 CAKE_API int cake_node_stop(cake_node_t *node);
 
 /* Changes keys or certificates while the node runs. Open connections go on as they are. An error changes nothing.

@@ -123,7 +123,8 @@ CAKE_API int cake_registers_open(cake_node_t *node, cake_storage_t *storage, con
  * progress fail with CAKE_ECLOSED or CAKE_EUNCERTAIN. cake_node_stop also closes the registers, so you do not need to
  * call this function before you stop the node.
  *
- * The call blocks. Returns 0, or CAKE_EDEADLK on the event loop thread. */
+ * The call blocks. Returns 0, CAKE_EBUSY while the groups or a Redis port use the registers, or CAKE_EDEADLK on the
+ * event loop thread. */
 CAKE_API int cake_registers_close(cake_registers_t *registers);
 
 /* ---- Reading and changing a register ----------------------------------------------------------------------------- */

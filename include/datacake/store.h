@@ -107,7 +107,7 @@ CAKE_API int cake_store_open(cake_node_t *node, cake_storage_t *storage, const c
  *
  * When this returns the store is freed. So first stop the threads that use it: one that goes on until it gets
  * CAKE_ECLOSED may call too late. Not needed before cake_node_stop, which closes the node's store. NULL allowed.
- * CAKE_EBUSY: its types or its Redis server are still open. CAKE_EDEADLK on the loop thread. */
+ * CAKE_EBUSY: its types, its registers or its Redis server are still open. CAKE_EDEADLK on the loop thread. */
 CAKE_API int cake_store_close(cake_store_t *store);
 
 /* ---- results ------------------------------------------------------------------------------------------------------*/

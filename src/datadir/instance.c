@@ -255,18 +255,27 @@ int cake_instance_open(const cake_instance_options_t *options, cake_instance_t *
     int err = take_options(&opening, options);
     if (err == 0)
         err = (opening.instance = calloc(1, sizeof *opening.instance)) != NULL ? open_parts(&opening) : CAKE_ENOMEM;
-    if (err == 0)
+    if (err == 0) {
         *instance = &opening.instance->parts;
-    else
+        (*instance)->node->has_instance = true;
+    } else {
         (void)cake_instance_close((cake_instance_t *)opening.instance);
+    }
     return cake__outcome_deliver(&opening.outcome, err, outcome);
 }
 
 int cake_instance_close(cake_instance_t *instance)
 {
-    const int err = instance != NULL ? cake_node_stop(instance->node) : 0;
-    if (instance == NULL || err != 0)
-        return err;
+    if (instance == NULL)
+        return 0;
+    if (instance->node != NULL) {
+        instance->node->has_instance = false;
+        const int err = cake_node_stop(instance->node);
+        if (err != 0) {
+            instance->node->has_instance = true;
+            return err;
+        }
+    }
     cake__datadir_close(&((cake__instance_t *)instance)->directory);
     free(instance);
     return 0;

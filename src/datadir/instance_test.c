@@ -63,6 +63,17 @@ static void a_directory_belongs_to_one_node(void **state)
     assert_int_equal(cake_instance_close(open_ready("data")), 0);
 }
 
+static void parts_close_only_in_their_order(void **state)
+{
+    cake_instance_t *instance = open_ready("data");
+    assert_int_equal(cake_node_stop(instance->node), CAKE_EBUSY);
+    assert_int_equal(cake_store_close(instance->store), CAKE_EBUSY);
+    assert_int_equal(cake_registers_close(instance->registers), CAKE_EBUSY);
+    assert_int_equal(cake_store_put(instance->store, "files", cake_key_str("k"), "v", 1, CAKE_NONE), 0);
+    assert_int_equal(cake_groups_close(instance->groups), 0);
+    assert_int_equal(cake_instance_close(instance), 0);
+}
+
 static void bad_settings_create_nothing(void **state)
 {
     cake_instance_t *instance;
@@ -445,6 +456,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         IN_SCRATCH(a_directory_belongs_to_one_node),
+        IN_SCRATCH(parts_close_only_in_their_order),
         IN_SCRATCH(bad_settings_create_nothing),
         IN_SCRATCH(a_stored_setting_overrides_the_options),
         IN_SCRATCH(a_program_keeps_the_key_of_a_server),

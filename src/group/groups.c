@@ -311,6 +311,7 @@ static int start_extension(cake_node_t *node, void *arg)
     groups_extension_t *extension = arg;
     cake_groups_t *groups = &extension->groups;
     cake_env_t *env = groups->env;
+    cake__node_extension_use(node, CAKE__GROUPS, CAKE__REGISTERS);
     groups->phase = CAKE__GROUPS_RUNNING;
     groups->now_ns = groups->start_ns = cake__now_ns(env);
     int err = env->ops->lane_open(env, "group-wal", &extension->wal.lane);

@@ -27,6 +27,26 @@ void *cake__node_extension_arg(cake_node_t *node, const char *name)
     return entry == NULL || entry->is_stopping ? NULL : entry->arg;
 }
 
+void cake__node_extension_use(cake_node_t *node, const char *name, const char *used)
+{
+    cake__node_extension_t *entry = find_extension(node, name);
+    CAKE_ASSERT(entry != NULL && entry->used[1] == NULL);
+    entry->used[entry->used[0] != NULL] = used;
+}
+
+static const char *find_user(cake_node_t *node, const char *name)
+{
+    CAKE_LIST_FOR_EACH(link, &node->extensions)
+    {
+        const cake__node_extension_t *entry = CAKE_CONTAINER_OF(link, cake__node_extension_t, link);
+        for (size_t i = 0; i < CAKE_COUNT_OF(entry->used); i++) {
+            if (entry->used[i] != NULL && strcmp(entry->used[i], name) == 0)
+                return entry->name;
+        }
+    }
+    return NULL;
+}
+
 /* An extension has stopped. If the node is stopping, the next one is asked to stop only now. */
 static void on_stopped(void *arg)
 {
@@ -139,7 +159,11 @@ static int remove_extension(void *arg)
     cake__node_extension_t *entry = find_extension(request->node, request->name);
     if (entry == NULL)
         return CAKE_ENOTFOUND;
-    if (entry->is_stopping)
+    const char *user = find_user(request->node, request->name);
+    if (user != NULL)
+        cake__log(request->node->log, CAKE_LOG_ERROR,
+                  "cannot close %s, because %s still uses it; close that part first", request->name, user);
+    if (entry->is_stopping || user != NULL)
         return CAKE_EBUSY;
     entry->removed = on_removed;
     entry->removed_arg = request;

@@ -452,6 +452,10 @@ int cake_node_stop(cake_node_t *node)
         return CAKE_ECLOSED;
     if (node->env->ops->on_loop(node->env))
         return CAKE_EDEADLK;
+    if (node->has_instance) {
+        cake__log(node->log, CAKE_LOG_ERROR, "cannot stop the node of an instance; call cake_instance_close instead");
+        return CAKE_EBUSY;
+    }
     stop_and_wait(node, begin_stop);
     return 0;
 }

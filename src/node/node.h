@@ -102,6 +102,7 @@ typedef struct cake__node_extension {
     char *name;
     void *arg;
     bool is_stopping;
+    const char *used[2]; /* These extensions cannot be removed before this one. The names may be NULL. */
     cake_deferred_t stop;
     cake_event_fn removed; /* tells the caller of cake_node_remove_extension; NULL: the node stops */
     void *removed_arg;
@@ -187,6 +188,7 @@ struct cake_node {
     bool is_telling, tell_again;
     cake__list_t watches, waits;
     bool is_isolated, is_stepping;
+    bool has_instance; /* Only cake_instance_close may stop the node. The member changes only during that call. */
     atomic_bool is_duplicate; /* never false again; read by any thread */
     cake__carrier_t carrier;
 
@@ -295,6 +297,8 @@ void cake__channels_close(cake_node_t *node);
 
 /* Returns the argument of an extension, or NULL if the extension is missing or stopping. Loop thread. */
 void *cake__node_extension_arg(cake_node_t *node, const char *name);
+/* Records that an extension, which must exist, keeps pointers to another one. The name `used` must be a literal. */
+void cake__node_extension_use(cake_node_t *node, const char *name, const char *used);
 void cake__extensions_stop(cake_node_t *node);  /* calls cake__extensions_stopped once all have */
 void cake__extensions_hurry(cake_node_t *node); /* stops the application's last one before its time */
 void cake__extensions_stopped(cake_node_t *node);

@@ -4,6 +4,7 @@
 #include "register/cleanups.h"
 #include "register/controller.h"
 #include "register/shard_planner.h"
+#include "store/store.h"
 #include "types/api/service.h"
 
 #define LOOK_AGAIN_MS 1u /* while they stop: whether all has ended */
@@ -119,6 +120,8 @@ static int start(cake_node_t *node, void *arg)
     house_t *house = arg;
     cake_registers_t *registers = &house->registers;
     house->has_begun = true;
+    if (registers->options.store != NULL)
+        cake__node_extension_use(node, CAKE__REGISTERS, CAKE__STORE_EXTENSION);
     int err = cake__controller_start(registers);
     if (err == 0 && registers->options.store != NULL) /* The store cannot start this service of a higher layer. */
         err = cake__types_serve(registers->options.store);

@@ -1,6 +1,7 @@
 /* server.c opens and closes the Redis port. */
 #include "resp/server/server.h"
 
+#include "group/group.h"
 #include "resp/server/auth.h"
 #include "resp/server/settings.h"
 #include "resp/session/commands.h"
@@ -261,10 +262,16 @@ static const cake_extension_t *extension_of(const cake__resp_server_t *server)
 static int open_on_loop(void *arg)
 {
     opening_t *opening = arg;
-    int err = cake_node_add_extension(opening->server->store->node, extension_of(opening->server), opening->server);
+    cake_node_t *node = opening->server->store->node;
+    const cake_extension_t *extension = extension_of(opening->server);
+    int err = cake_node_add_extension(node, extension, opening->server);
     opening->is_added = err == 0;
+    if (err == 0 && opening->server->strong.registers != NULL)
+        cake__node_extension_use(node, extension->name, CAKE__REGISTERS);
+    if (err == 0 && opening->server->consistent.groups != NULL)
+        cake__node_extension_use(node, extension->name, CAKE__GROUPS);
     if (err == 0)
-        cake__redis_follow_limits(opening->server->store->node);
+        cake__redis_follow_limits(node);
     return err != 0 ? err : cake__merging_start_evictor(&opening->server->merging);
 }
 
