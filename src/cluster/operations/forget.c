@@ -5,7 +5,7 @@
  * and says what to do next. A running node is drained only if its votes can move, or if they may end. */
 #include "cluster/operations/drain_room.h"
 #include "cluster/operations/intent.h"
-#include "cluster/operations/listing.h"
+#include "cluster/operations/loss_list.h"
 #include "cluster/operations/roll.h"
 #include "cluster/operations/shard_removal.h"
 #include "group/group.h"

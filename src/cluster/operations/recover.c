@@ -2,7 +2,7 @@
 #include "cluster/operations/recover.h"
 
 #include "cluster/health/health.h"
-#include "cluster/operations/listing.h"
+#include "cluster/operations/loss_list.h"
 #include "cluster/operations/sentence.h"
 #include "cluster/shard_port.h"
 #include "cluster/operations/shard_removal.h"

@@ -1,7 +1,7 @@
 /* recover_groups.c decides from a survey what each group needs in a recovery, and describes those needs. */
 #include "cluster/operations/recover.h"
 
-#include "cluster/operations/listing.h"
+#include "cluster/operations/loss_list.h"
 #include "cluster/shard_port.h"
 #include "group/group.h"
 

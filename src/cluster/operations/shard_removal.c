@@ -4,7 +4,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-#include "cluster/operations/listing.h"
+#include "cluster/operations/loss_list.h"
 #include "cluster/operations/sentence.h"
 #include "register/shard_planner.h"
 #include "store/replicas/features.h"

@@ -1,6 +1,6 @@
 /* losses.c reports lost buckets to the operator, and opens them when a recovery has been confirmed. */
 #include "cluster/health/health.h"
-#include "cluster/operations/listing.h"
+#include "cluster/operations/loss_list.h"
 #include "cluster/operations/sentence.h"
 #include "group/inventory/inventory.h"
 #include "node/features.h"

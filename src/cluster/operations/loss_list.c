@@ -1,10 +1,10 @@
-/* listing.c implements listing.h. Each action has its own gossip key:
+/* loss_list.c implements loss_list.h. Each action has its own gossip key:
  *
  *     listing   time u64, node ID u16, token u32, losses u32...
  *
  * The node ID is that of the request. The time grows with each listing, even if clocks differ. The token 0 retires the
  * earlier listings. A listing with more than PUBLISHED_MAX losses has only its token. */
-#include "cluster/operations/listing.h"
+#include "cluster/operations/loss_list.h"
 
 #include "base/map.h"
 #include "base/sort.h"

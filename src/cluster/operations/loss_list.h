@@ -1,4 +1,4 @@
-/* listing.h binds the confirmation of an operation to the losses that the operator has seen.
+/* loss_list.h binds the confirmation of an operation to the losses that the operator has seen.
  *
  * Without confirm, `recover` and `forget` print a *listing* of their losses. A node can fail while the operator reads
  * that listing, so the confirmed operation computes the losses again, and proceeds only if the listing has all of them.
@@ -6,8 +6,8 @@
  * Each loss has a hash, and the *token* of a listing is the hash of all its losses. The node gossips its latest
  * listing, so the confirmation may go to any node. A confirmation with a token is bound even if no member has the
  * listing anymore, but then requires exactly the same losses. */
-#ifndef CAKE_CLUSTER_OPERATIONS_LISTING_H
-#define CAKE_CLUSTER_OPERATIONS_LISTING_H
+#ifndef CAKE_CLUSTER_OPERATIONS_LOSS_LIST_H
+#define CAKE_CLUSTER_OPERATIONS_LOSS_LIST_H
 
 #include "cluster/operations/operation.h"
 
