@@ -53,6 +53,8 @@ typedef struct cake_instance_options {
     int (*open_store)(cake_storage_t **storage, void *arg);
     /* This pointer is passed to open_store. */
     void *arg;
+    /* If this member is true, the files of the store and the registers never return disk space. Default: false. */
+    bool never_shrinks;
 } cake_instance_options_t;
 
 /* This macro initializes a cake_instance_options_t. */

@@ -28,14 +28,16 @@ typedef struct cake_lmdb_options {
      * system refuses that. Doubled when it gets full. */
     uint64_t map_bytes;
     bool lose_last_writes_on_power_cut; /* MDB_NOMETASYNC: faster, and what its name says; never a damaged file */
+    /* If this member is not 0, the files never shrink, and only LMDB itself writes to them. Default: 0. */
+    uint64_t never_shrinks;
 } cake_lmdb_options_t;
 
 #define CAKE_LMDB_OPTIONS_INIT CAKE_SIZED(cake_lmdb_options_t)
 
 /* Opens the directory, or makes it. options may be NULL. Blocks. CAKE_EINVAL, CAKE_ENOMEM, CAKE_EIO, CAKE_ENOSPC,
- * CAKE_ECORRUPT (not our file, damaged, or a copy cut short), CAKE_EVERSION (made by a newer version), CAKE_EBUSY
- * (another process has it open, or this one is in cake_lmdb_copy of it), CAKE_ECONFLICT (another number of lanes, or a
- * storage on SQLite is there). */
+ * CAKE_ECORRUPT (not our file, damaged, or a copy cut short), CAKE_EVERSION (made by a newer version, or the LMDB
+ * library is not 0.9), CAKE_EBUSY (another process has it open, or this one is in cake_lmdb_copy of it), CAKE_ECONFLICT
+ * (another number of lanes, or a storage on SQLite is there). */
 CAKE_API int cake_lmdb_open(const char *dir, const cake_lmdb_options_t *options, cake_storage_t **storage);
 
 /* Copies the storage in directory `from` into the new directory `to`, as ops->backup does. The storage may be open in

@@ -28,6 +28,8 @@ typedef struct cake_sqlite_options {
     const char *vfs;
     /* This limits the page cache of each lane's writer, in MiB. A log of groups needs very little. Default (0): 64. */
     size_t cache_mib;
+    /* If this member is true, the files never shrink, and get no holes. Default: false. */
+    bool never_shrinks;
 } cake_sqlite_options_t;
 
 #define CAKE_SQLITE_OPTIONS_INIT CAKE_SIZED(cake_sqlite_options_t)

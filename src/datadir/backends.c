@@ -13,18 +13,21 @@
 
 #define PART_PATH_MAX (CAKE__DATADIR_PATH_MAX + 48)
 
-int cake__open_backend(const char *kind, const char *path, unsigned lanes, const cake_log_t *log, cake_storage_t **out)
+int cake__open_backend(cake__backend_options_t options, const char *path, cake_storage_t **out)
 {
-    const cake_lmdb_options_t lmdb = {.size = sizeof lmdb, .log = log, .lanes = lanes};
-    const cake_sqlite_options_t sqlite = {.size = sizeof sqlite, .log = log, .lanes = lanes};
-    return strcmp(kind, "lmdb") == 0 ? cake_lmdb_open(path, &lmdb, out) : cake_sqlite_open(path, &sqlite, out);
+    const cake_lmdb_options_t lmdb = {
+        .size = sizeof lmdb, .log = options.log, .lanes = options.lanes, .never_shrinks = !options.shrinks};
+    const cake_sqlite_options_t sqlite = {
+        .size = sizeof sqlite, .log = options.log, .lanes = options.lanes, .never_shrinks = !options.shrinks};
+    return strcmp(options.kind, "lmdb") == 0 ? cake_lmdb_open(path, &lmdb, out) : cake_sqlite_open(path, &sqlite, out);
 }
 
 /* Version 0.3.0 kept the groups in SQLite, and so do backups. */
 static int open_sqlite(const char *path, cake_storage_t **storage, void *arg)
 {
     const cake_log_t *log = *(const cake_log_t **)arg;
-    const cake_sqlite_options_t sqlite = {.size = sizeof sqlite, .log = log, .lanes = 1, .cache_mib = 4};
+    const cake_sqlite_options_t sqlite = {
+        .size = sizeof sqlite, .log = log, .lanes = 1, .cache_mib = 4, .never_shrinks = true};
     return cake_sqlite_open(path, &sqlite, storage);
 }
 

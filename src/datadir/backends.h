@@ -4,8 +4,15 @@
 
 #include <datacake/group.h>
 
-/* Opens the backend of the store or the registers. kind is "sqlite" or "lmdb". */
-int cake__open_backend(const char *kind, const char *path, unsigned lanes, const cake_log_t *log, cake_storage_t **out);
+typedef struct cake__backend_options {
+    const char *kind; /* The kind is "sqlite" or "lmdb". */
+    unsigned lanes;
+    bool shrinks;
+    const cake_log_t *log;
+} cake__backend_options_t;
+
+/* Opens the backend of the store or the registers. */
+int cake__open_backend(cake__backend_options_t options, const char *path, cake_storage_t **out);
 
 /* Sets options->wal and options->snapshots, which are in memory if dir is NULL. After an error, both are NULL. */
 int cake__open_group_backends(const char *dir, const cake_log_t *log, cake_groups_options_t *options);

@@ -92,7 +92,7 @@ static int add_rows(cake__chunk_sink_t *sink)
     if ((err = cake__manifest_read_owner(sink->from, &owner)) != 0)
         return cake__report(&sink->reporter, err, "cannot read %s/" CAKE__MANIFEST_PYTHON ": %s", sink->from,
                             cake_strerror(err));
-    if ((err = cake__open_backend(owner.storage, path, 0, NULL, &storage)) != 0)
+    if ((err = cake__open_backend((cake__backend_options_t){.kind = owner.storage}, path, &storage)) != 0)
         return cake__report(&sink->reporter, CAKE_EIO, "cannot open %s: %s; that directory must be writable", path,
                             cake_strerror(err));
     while (err == 0 && result == 0 && !sink->checked.is_complete) {

@@ -140,7 +140,9 @@ static int open_storage(const opening_t *opening, const char *path, cake_storage
 {
     if (!opening->instance->has_directory)
         return cake_memory_open(storage);
-    return cake__open_backend(opening->options.storage, path, 0, &opening->instance->log, storage);
+    const cake__backend_options_t backend = {
+        .kind = opening->options.storage, .shrinks = !opening->options.never_shrinks, .log = &opening->instance->log};
+    return cake__open_backend(backend, path, storage);
 }
 
 static int find_place(const opening_t *opening, const char *name, uint64_t *number)

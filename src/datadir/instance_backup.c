@@ -150,9 +150,10 @@ static int open_part(const char *path, cake_storage_t **storage, void *arg)
                                            .write = write_chunk,
                                            .close = close_chunk_files};
     work_t *work = arg;
+    const char *kind = work->part == CAKE_BACKUP_GROUPS ? "sqlite" : work->owner.storage;
     if (work->part != CAKE_BACKUP_STORE)
-        return cake__open_backend(work->part == CAKE_BACKUP_GROUPS ? "sqlite" : work->owner.storage, path, 1,
-                                  &work->instance->log, storage);
+        return cake__open_backend((cake__backend_options_t){kind, .lanes = 1, .log = &work->instance->log}, path,
+                                  storage);
     chunk_files_t *files = malloc(sizeof *files);
     if (files == NULL)
         return CAKE_ENOMEM;

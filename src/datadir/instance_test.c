@@ -287,8 +287,9 @@ static void a_node_keeps_its_directory_when_the_program_moves(void **state)
 
 static int open_backend(const char *kind, const char *path, cake_storage_t **storage)
 {
-    return strcmp(kind, "segments") == 0 ? cake_segments_open(path, NULL, storage)
-                                         : cake__open_backend(kind, path, 1, NULL, storage);
+    return strcmp(kind, "segments") == 0
+               ? cake_segments_open(path, NULL, storage)
+               : cake__open_backend((cake__backend_options_t){kind, .lanes = 1}, path, storage);
 }
 
 static const char *const backends[] = {"sqlite", "lmdb", "segments"};

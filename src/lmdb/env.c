@@ -60,6 +60,22 @@ static int refuse(const char *path, int err, const char *why, const cake_log_t *
     return err;
 }
 
+/* LMDB 1.0 has another file format, and the backend reads and writes some pages itself (pages.h). */
+_Static_assert(MDB_VERSION_MAJOR == 0 && MDB_VERSION_MINOR == 9, "The LMDB backend requires LMDB 0.9.");
+
+int cake__lmdb_check_library(const cake_log_t *log)
+{
+    int major, minor, patch;
+    (void)mdb_version(&major, &minor, &patch);
+    if (major == MDB_VERSION_MAJOR && minor == MDB_VERSION_MINOR)
+        return 0;
+    cake__log(log, CAKE_LOG_ERROR,
+              "the program has loaded LMDB %d.%d.%d, whose file format differs from that of LMDB 0.9; the files are "
+              "unchanged, so install LMDB 0.9 and try again",
+              major, minor, patch);
+    return CAKE_EVERSION;
+}
+
 int cake__lmdb_recognise(const char *path, const cake_log_t *log)
 {
     uint8_t header[MAGIC_AT + 4];

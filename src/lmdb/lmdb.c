@@ -375,7 +375,7 @@ static int open_lanes(const char *dir, const cake__lmdb_settings_t *settings, un
         lmdb_close(&lmdb->base);
         return err;
     }
-    for (cake__lmdb_lane_t *lane = lmdb->lanes; lane < lmdb->lanes + lanes; lane++)
+    for (cake__lmdb_lane_t *lane = lmdb->lanes; lane < lmdb->lanes + lanes && !settings->given.never_shrinks; lane++)
         cake__shrinker_start(&lane->shrinker, &cake__lmdb_shrinker_ops, lane, lane->path, &lmdb->log);
     lmdb->lock = *lock;
     *storage = &lmdb->base;
@@ -416,8 +416,8 @@ int cake__lmdb_open(const char *dir, const cake__lmdb_settings_t *settings, cake
     *storage = NULL;
     if (dir == NULL || dir[0] == '\0' || settings->given.lanes > CAKE_STORAGE_LANES_MAX)
         return CAKE_EINVAL;
-    int err = cake__dir_lock(dir, settings->given.log, &lock);
-    if (err != 0)
+    int err = cake__lmdb_check_library(settings->given.log);
+    if (err != 0 || (err = cake__dir_lock(dir, settings->given.log, &lock)) != 0)
         return err;
     err = refuse_second_use(lock.file, dir, settings->given.log);
     if (err == 0)
@@ -496,6 +496,8 @@ int cake_lmdb_copy(const char *from, const char *to, const cake_log_t *log)
     int err = lane_path(from, 0, first);
     if (err == 0 && !cake__path_exists(first))
         return CAKE_ENOTFOUND;
+    if (err == 0)
+        err = cake__lmdb_check_library(log);
     if (err == 0)
         err = cake__copy_begin(&copy, to, log);
     if (err != 0)

@@ -176,6 +176,9 @@ static inline cake_slice_t cake__val_slice(MDB_val val)
 /* The CAKE_E... code for a return code of LMDB. */
 int cake__lmdb_err(int code);
 
+/* Returns CAKE_EVERSION if the loaded LMDB library has another file format than the library of the build. */
+int cake__lmdb_check_library(const cake_log_t *log);
+
 int cake__lmdb_recognise(const char *path, const cake_log_t *log); /* changes nothing. CAKE_ENOTFOUND, CAKE_ECORRUPT */
 int cake__lmdb_make(const char *dir, const char *path, unsigned lane, unsigned lanes, const cake_log_t *log);
 

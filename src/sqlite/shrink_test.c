@@ -214,6 +214,16 @@ static void rows_are_not_repacked_without_holes(void **state)
     discard(&fixture);
 }
 
+static void the_option_turns_shrinking_off(void **state)
+{
+    const cake_sqlite_options_t options = {.size = sizeof options, .never_shrinks = true};
+    shrink_fixture_t fixture;
+    cake__test_dir_make(&fixture.dir);
+    assert_int_equal(cake_sqlite_open(fixture.dir.path, &options, &fixture.storage), 0);
+    assert_null(shrinker_of(fixture.storage)->ops);
+    discard(&fixture);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {cmocka_unit_test(a_read_that_begins_during_a_pass_does_not_grow_the_log),
@@ -222,7 +232,8 @@ int main(void)
                                        cmocka_unit_test(holes_spare_the_commits_of_another_program),
                                        cmocka_unit_test(a_step_reads_one_trunk),
                                        cmocka_unit_test(writes_may_reuse_the_next_trunk),
-                                       cmocka_unit_test(rows_are_not_repacked_without_holes)};
+                                       cmocka_unit_test(rows_are_not_repacked_without_holes),
+                                       cmocka_unit_test(the_option_turns_shrinking_off)};
     const int failures = shrink_main(&new_kind) + shrink_main(&old_kind);
     return failures + cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -249,14 +249,15 @@ static int open_lane(cake__sqlite_t *sqlite, unsigned number)
 }
 
 /* Called once all lanes are open and in order: none is migrated before. */
-static int start_lane(cake__sqlite_t *sqlite, unsigned number)
+static int start_lane(cake__sqlite_t *sqlite, unsigned number, bool shrinks)
 {
     cake__sqlite_lane_t *lane = &sqlite->lanes[number];
     const cake__sqlite_way_t way = cake__sqlite_way(sqlite);
     int err = cake__sqlite_migrate(lane->db, lane->path, &way);
     if (err == 0)
         err = cake__sqlite_writer_open(lane);
-    if (err == 0 && way.vfs == NULL) /* Another VFS, such as the simulator's, need not allow a further thread. */
+    /* Another VFS, such as the simulator's, need not allow a further thread. */
+    if (err == 0 && shrinks && way.vfs == NULL)
         cake__shrinker_start(&lane->shrinker, &cake__sqlite_shrinker_ops, lane, lane->path, way.log);
     return err;
 }
@@ -295,7 +296,7 @@ static int open_lanes(const char *dir, const cake__sqlite_settings_t *settings, 
     for (unsigned i = 0; i < lanes && err == 0; i++)
         err = open_lane(sqlite, i);
     for (unsigned i = 0; i < lanes && err == 0; i++)
-        err = start_lane(sqlite, i);
+        err = start_lane(sqlite, i, !options->never_shrinks);
     if (err != 0) {
         sqlite_close(&sqlite->base);
         return err;

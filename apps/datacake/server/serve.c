@@ -57,7 +57,9 @@ static int open_storage(server_t *server, const char *path, unsigned lanes, uint
         memory.max_footprint_bytes = footprint;
         return cake_memory_open_with(&memory, &server->storage);
     }
-    return cake__open_backend(server->storage_name, path, lanes, &server->hook, &server->storage);
+    const cake__backend_options_t backend = {server->storage_name, lanes, !args_has(server->args, "no-shrink"),
+                                             &server->hook};
+    return cake__open_backend(backend, path, &server->storage);
 }
 
 static int fail_storage(server_t *server, const char *path, int err)

@@ -67,7 +67,8 @@ static int open_registers(const char *dir, cake_storage_t **registers)
     cake__datadir_owner_t owner;
     (void)snprintf(path, sizeof path, "%s/registers", dir);
     const int err = access(path, F_OK) != 0 ? CAKE_ENOTFOUND : cake__datadir_read_owner(dir, &owner);
-    return err != 0 ? err : cake__open_backend(owner.storage, path, 1, NULL, registers);
+    return err != 0 ? err
+                    : cake__open_backend((cake__backend_options_t){.kind = owner.storage, .lanes = 1}, path, registers);
 }
 
 bool settings_find_uuid(const char *dir, char uuid[CAKE_UUID_TEXT_MAX])
