@@ -35,6 +35,10 @@ def test_a_large_collection_is_restored_whole_or_not_at_all(cluster: Cluster) ->
     assert client("RPUSH", "jobs", "newer") == 9 and client("PERSIST", "jobs") == 1
     restore = "restore", backup, "--db", "0"
 
+    refusal = node.run("config", "set", "maxmemory", "8192")
+    assert refusal.status == 2 and "8192 bytes is less than a tenth" in refusal.err
+    assert client("CONFIG", "GET", "maxmemory") == [b"maxmemory", b"0"]
+
     succeed(node.run("config", "set", "maxmemory", "6mb"))
     refusal = node.run(*restore, "--replace", "--confirm")
     assert refusal.status == 2 and "free below maxmemory" in refusal.err and "nothing was changed" in refusal.err

@@ -2,10 +2,14 @@
  * same commands as a client. */
 #include "cluster/for_server.h"
 #include "node/node.h"
+#include "resp/commands/args.h"
 #include "resp/server/settings.h"
 #include "store/frontend.h"
 
+#include <inttypes.h>
 #include <stdio.h>
+
+#define GUARDED_BYTES (UINT64_C(1) << 20) /* A limit far below this much data is probably a mistake. */
 
 typedef struct {
     cake__resp_server_t *server;
@@ -62,6 +66,25 @@ static int run_command(command_call_t *call)
     return err != 0 ? err : call->err;
 }
 
+/* The flag --redis-maxmemory counts MiB, so an operator can easily forget the unit, and evict nearly all keys. */
+static int check_max_memory(cake_redis_t *redis, const char *value, char *why)
+{
+    cake_redis_stats_t stats = CAKE_REDIS_STATS_INIT;
+    uint64_t bytes;
+    if (!cake__parse_size(cake__slice_str(value), &bytes) || bytes == 0)
+        return 0;
+    cake__redis_refresh_shared(redis);
+    const int err = cake_redis_stats(redis, &stats);
+    if (err != 0 || stats.consistent_bytes < GUARDED_BYTES || bytes >= stats.consistent_bytes / 10)
+        return err;
+    (void)snprintf(why, CAKE__SETTINGS_REASON_TEXT,
+                   "a maxmemory of %" PRIu64 " bytes is less than a tenth of the %" PRIu64
+                   " bytes in use, so nothing has changed; add a unit such as mb, or send CONFIG SET maxmemory to the "
+                   "Redis port if you want this limit",
+                   bytes, stats.consistent_bytes);
+    return CAKE_EINVAL;
+}
+
 int cake__redis_set_shared(cake_redis_t *redis, const char *name, const char *value, char *why)
 {
     const cake__port_setting_t *setting = cake__setting_find(cake__slice_str(name));
@@ -69,8 +92,10 @@ int cake__redis_set_shared(cake_redis_t *redis, const char *name, const char *va
                                   cake__slice_str(value != NULL ? name : CAKE__REDIS_UNSET),
                                   cake__slice_str(value != NULL ? value : name)};
     command_call_t call = {(cake__resp_server_t *)redis, {words, CAKE_COUNT_OF(words)}};
-    const int err = setting == NULL || setting->parse_shared == NULL ? CAKE_ENOTFOUND : run_command(&call);
-    if (err != 0 || call.line[0] == '+')
+    int err = setting == NULL || setting->parse_shared == NULL ? CAKE_ENOTFOUND : 0;
+    if (err == 0 && value != NULL && strcmp(name, "maxmemory") == 0)
+        err = check_max_memory(redis, value, why);
+    if (err != 0 || (err = run_command(&call)) != 0 || call.line[0] == '+')
         return err;
     const char *reason = strstr(call.line, ") - ");
     (void)snprintf(why, CAKE__SETTINGS_REASON_TEXT, "%s: %.500s", name, reason != NULL ? reason + 4 : call.line + 1);
