@@ -59,6 +59,7 @@ def test_sentinel_clients_leave_a_node_that_is_cut_off(cluster):
     assert client("SET", "key", "before") == b"OK"
     listener = Client(majority[0])  # A connection to a consistent database would close if the election were slow.
     assert listener("SELECT", 15) == b"OK"
+    assert listener("SENTINEL", "get-master-addr-by-name", "orders")
     assert listener("SUBSCRIBE", "+switch-master")[2] == 1
     block(alone, majority)
     for node in majority:
@@ -66,7 +67,8 @@ def test_sentinel_clients_leave_a_node_that_is_cut_off(cluster):
     assert client.file.read() == b""
     assert get_master(alone) is None and not alone.is_ready()
     assert Client(majority[0])("SET", "key", "during", "GET") == b"before"
-    assert listener.read()[2] == b"mymaster 127.0.0.1 %d 127.0.0.1 %d" % (alone.listen, listener.port)
+    for service in b"mymaster", b"orders":
+        assert listener.read()[2] == b"%s 127.0.0.1 %d 127.0.0.1 %d" % (service, client.port, listener.port)
     wait_for("a master in the majority", lambda: get_master(majority[0]))
     for node in cluster.nodes:
         block(node, [])

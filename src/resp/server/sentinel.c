@@ -8,9 +8,10 @@
 #include "cluster/health/port.h"
 #include "node/node.h"
 
-#define CHECK_MS 100u
-#define GRACE_MS 3000u
-#define SERVICE  "mymaster"
+#define CHECK_MS     100u
+#define GRACE_MS     3000u
+#define SERVICE      "mymaster"
+#define ADDRESS_NAME "redis-sentinel"
 
 /* ---- Announcements ----------------------------------------------------------------------------------------------- */
 
@@ -36,27 +37,72 @@ static void complete_address(cake__resp_server_t *server)
     cake__format_ip(&addr, sentinel->host);
 }
 
-void cake__sentinel_note_failure(cake__resp_server_t *server, const cake_member_t *member)
+/* The nodes that announce the failure of this node must name the address that its clients have used. */
+static void publish_address(cake__resp_server_t *server)
 {
     cake__sentinel_t *sentinel = &server->sentinel;
-    if (!member->is_self)
-        snprintf(sentinel->failed_address, sizeof sentinel->failed_address, "%s", member->address);
+    char text[sizeof sentinel->failed_address];
+    if (sentinel->has_published || sentinel->port == 0)
+        return;
+    snprintf(text, sizeof text, "%s %u", sentinel->host, sentinel->port);
+    sentinel->has_published = cake_node_publish(server->store->node, ADDRESS_NAME, text, strlen(text)) == 0;
+}
+
+/* A member that has published no address has an older version, or no TCP port. */
+void cake__sentinel_note_failure(cake__resp_server_t *server, const cake_member_t *member)
+{
+    char *failed = server->sentinel.failed_address, host[CAKE_ADDR_TEXT_MAX];
+    size_t len = sizeof server->sentinel.failed_address - 1;
+    if (member->is_self)
+        return;
+    if (cake_node_published(server->store->node, member->node_id, ADDRESS_NAME, failed, &len) == 0) {
+        failed[len] = '\0';
+        return;
+    }
+    snprintf(host, sizeof host, "%s", member->address);
+    const char *port = cake__split_address(host);
+    snprintf(failed, sizeof server->sentinel.failed_address, "%s %s", host, port);
+}
+
+/* The node keeps no name that is too long, and no name beyond the maximum number. */
+static void remember_service(cake__sentinel_t *sentinel, cake_slice_t name)
+{
+    if (name.len == 0 || name.len >= CAKE__SENTINEL_SERVICE_TEXT || cake__slice_equal(name, cake__slice_str(SERVICE)))
+        return;
+    for (size_t i = 0; i < CAKE__SENTINEL_SERVICES_MAX; i++) {
+        cake__sentinel_service_t *service = &sentinel->services[i];
+        if (atomic_load(&service->is_set) && cake__slice_equal(name, cake__slice_str(service->name)))
+            return;
+        if (atomic_exchange(&service->is_claimed, true))
+            continue;
+        snprintf(service->name, sizeof service->name, "%.*s", (int)name.len, (const char *)name.data);
+        atomic_store(&service->is_set, true);
+        return;
+    }
+}
+
+static void announce_service(cake__resp_server_t *server, const char *name)
+{
+    const cake__sentinel_t *sentinel = &server->sentinel;
+    char text[CAKE__SENTINEL_SERVICE_TEXT + 2 * sizeof sentinel->failed_address];
+    snprintf(text, sizeof text, "%s %s %s %u", name, sentinel->failed_address, sentinel->host, sentinel->port);
+    cake__notices_publish(&server->consistent, cake__slice_str(CAKE__SWITCH_CHANNEL), cake__slice_str(text));
 }
 
 static void announce_switch(int err, cake_slice_t result, void *arg)
 {
     cake__resp_server_t *server = arg;
     cake__sentinel_t *sentinel = &server->sentinel;
-    char *failed = sentinel->failed_address;
-    char text[sizeof SERVICE + 3 * CAKE_ADDR_TEXT_MAX + sizeof sentinel->host];
     sentinel->is_confirming = false;
     if (err != 0)
         return;
-    const char *failed_port = cake__split_address(failed);
-    snprintf(text, sizeof text, SERVICE " %s %s %s %u", failed, failed_port, sentinel->host, sentinel->port);
     atomic_store(&sentinel->has_named_itself, true);
-    failed[0] = '\0';
-    cake__notices_publish(&server->consistent, cake__slice_str(CAKE__SWITCH_CHANNEL), cake__slice_str(text));
+    announce_service(server, SERVICE);
+    for (size_t i = 0; i < CAKE__SENTINEL_SERVICES_MAX; i++) {
+        if (atomic_load(&sentinel->services[i].is_set))
+            announce_service(server, sentinel->services[i].name);
+    }
+    sentinel->failed_address[0] = '\0';
 }
 
 /* A client may subscribe on one node after it has asked another node for the master. No step may be reading. */
@@ -92,6 +138,7 @@ static void check_leader(void *arg)
     cake__sentinel_t *sentinel = &server->sentinel;
     cake_env_t *env = server->store->env;
     cake__timer_arm_ms(env, &sentinel->timer, CHECK_MS);
+    publish_address(server);
     if (cake__consistent_is_ready(&server->consistent))
         sentinel->grace_until_ns = cake__deadline_ns(env, GRACE_MS);
     const bool is_leaderless = cake__now_ns(env) >= sentinel->grace_until_ns;
@@ -176,7 +223,7 @@ static bool check_address(cake__resp_call_t *call)
 {
     if (!cake__has_client(cake__session_of(call))) /* The leader runs the command for a client of any node. */
         return cake__reject(call, "ERR SENTINEL cannot report an address in a transaction or script; send it alone");
-    const cake__sentinel_t *sentinel = &cake__client_of(call)->server->sentinel;
+    cake__sentinel_t *sentinel = &cake__client_of(call)->server->sentinel;
     const cake_addr_t *peer = &cake__session_of(call)->peer;
     if (sentinel->port == 0)
         return cake__reject(call,
@@ -184,6 +231,8 @@ static bool check_address(cake__resp_call_t *call)
     if (sentinel->is_host_local && peer->family != 0 && !cake__addr_is_loopback(peer))
         return cake__reject(call, "ERR SENTINEL cannot report a wildcard address: set --redis to a specific address of "
                                   "this machine, or set replica-announce-ip");
+    if (call->argc > 2)
+        remember_service(sentinel, call->argv[2]);
     return true;
 }
 

@@ -20,7 +20,16 @@
 #include "env/env.h"
 #include "resp/server/for_server.h"
 
+#define CAKE__SENTINEL_SERVICES_MAX 16u
+#define CAKE__SENTINEL_SERVICE_TEXT 128u
+
 struct cake__resp_server;
+
+/* A client has asked for the master under this name, and ignores the announcements for other names. */
+typedef struct cake__sentinel_service {
+    atomic_bool is_claimed, is_set;
+    char name[CAKE__SENTINEL_SERVICE_TEXT]; /* The name does not change once is_set is true. */
+} cake__sentinel_service_t;
 
 typedef struct cake__sentinel {
     /* The node names this address as that of the master. The members do not change while the port is open. */
@@ -32,14 +41,16 @@ typedef struct cake__sentinel {
     /* The node counts as having a leader until this time. The value is 0 before the first leader. */
     uint64_t grace_until_ns;
 
-    /* The failure of the member with this address is still to be announced, unless the string is empty. */
-    char failed_address[CAKE_ADDR_TEXT_MAX];
+    /* The failure of the member with this host and port is still to be announced, unless the string is empty. */
+    char failed_address[CAKE__REDIS_HOST_MAX + sizeof " 65535"];
+    bool has_published; /* The other nodes can read the address that this node gives to Sentinel clients. */
     bool is_confirming; /* A request to the leader is in flight, and the announcement follows its reply. */
     uint64_t
         opened_ns; /* Until this time, the first consistent database of a running port does not affect its health. */
-    /* SENTINEL can run on another thread, where it uses only the next two members. */
+    /* SENTINEL can run on another thread, where it uses only the next three members. */
     atomic_bool is_leaderless;
     atomic_bool has_named_itself;
+    cake__sentinel_service_t services[CAKE__SENTINEL_SERVICES_MAX];
 } cake__sentinel_t;
 
 /* Copies the announced address. Returns 0 or CAKE_EINVAL. */
