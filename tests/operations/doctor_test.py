@@ -38,6 +38,10 @@ def test_failures_of_nodes_turn_the_status_to_warning_and_critical(cluster: Clus
     diagnosis = json.loads(result.out)
     assert result.status == CRITICAL and diagnosis["summary"].startswith("There is no majority")
     assert [node["report"] for node in diagnosis["nodes"]] == ["received", "down", "down"]
+    assert diagnosis["outage"]["severity"] == "critical" and sorted(diagnosis["outage"]["nodes"]) == [2, 3]
+    outage = first.run("doctor").out.decode().split("\n\n")[0]
+    assert outage.startswith("critical  node_down\n") and "Consequence: no_quorum" in outage, outage
+    assert outage.count("datacake recover") == 1 and "datacake forget" not in outage, outage
     refused(second.run("doctor"), 3, "cannot reach")
 
 

@@ -25,16 +25,47 @@ static void print_wrapped(const char *text, size_t len)
     }
 }
 
-/* A command at the end of an action gets its own line, so that it is easy to copy. */
-static void print_finding(const json_t *finding)
+static void print_message(const json_t *finding)
 {
-    const char *message = text_of(finding, "message"), *action = text_of(finding, "action");
+    print_wrapped(text_of(finding, "message"), strlen(text_of(finding, "message")));
+}
+
+/* A command at the end of an action gets its own line, so that it is easy to copy. */
+static void print_action(const char *action)
+{
     const char *colon = strstr(action, ": datacake ");
-    printf("%-*s%s\n", LABEL_COLUMNS, text_of(finding, "severity"), text_of(finding, "check"));
-    print_wrapped(message, strlen(message));
     print_wrapped(action, colon == NULL ? strlen(action) : (size_t)(colon + 1 - action));
     if (colon != NULL)
         printf("%*s  %s\n", LABEL_COLUMNS, "", colon + 2);
+}
+
+static void print_finding(const json_t *finding)
+{
+    printf("%-*s%s\n", LABEL_COLUMNS, text_of(finding, "severity"), text_of(finding, "check"));
+    print_message(finding);
+    print_action(text_of(finding, "action"));
+    printf("\n");
+}
+
+/* Prints the nodes that are down, the only remedy, and then the consequences without their own remedies. */
+static void print_outage(const json_t *outage, const json_t *findings)
+{
+    const json_t *finding;
+    size_t i;
+    printf("%-*snode_down\n", LABEL_COLUMNS, text_of(outage, "severity"));
+    json_array_foreach(findings, i, finding)
+    {
+        if (strcmp(text_of(finding, "check"), "node_down") == 0)
+            print_message(finding);
+    }
+    print_action(text_of(outage, "action"));
+    json_array_foreach(findings, i, finding)
+    {
+        if (!is_so(finding, "is_of_outage") || strcmp(text_of(finding, "check"), "node_down") == 0)
+            continue;
+        printf("%*sConsequence: %s\n", LABEL_COLUMNS / 2, "", text_of(finding, "check"));
+        print_message(finding);
+    }
     printf("\n");
 }
 
@@ -49,8 +80,12 @@ static size_t count_with(const json_t *array, const char *name, const char *valu
 static void print_diagnosis(const json_t *diagnosis)
 {
     const json_t *findings = json_object_get(diagnosis, "findings"), *nodes = json_object_get(diagnosis, "nodes");
-    for (size_t i = 0; i < json_array_size(findings); i++)
-        print_finding(json_array_get(findings, i));
+    if (json_object_get(diagnosis, "outage") != NULL)
+        print_outage(json_object_get(diagnosis, "outage"), findings);
+    for (size_t i = 0; i < json_array_size(findings); i++) {
+        if (!is_so(json_array_get(findings, i), "is_of_outage"))
+            print_finding(json_array_get(findings, i));
+    }
     for (size_t i = 0; i < json_array_size(nodes); i++) {
         const json_t *node = json_array_get(nodes, i);
         if (strcmp(text_of(node, "report"), "unsupported") == 0)

@@ -34,7 +34,11 @@ json_t *checks_run(const survey_t *survey)
         summary = json_string("The only node is healthy.");
     else
         summary = json_sprintf("All %zu nodes are healthy.", survey->count);
-    return json_pack("{s:s,s:o,s:i,s:o,s:o}", "status", is_healthy ? "ok" : text_of(worst, "severity"), "summary",
-                     summary, "node", survey->local->member.node_id, "findings", sorted, "nodes",
-                     describe_nodes(survey));
+    json_t *diagnosis =
+        json_pack("{s:s,s:o,s:i,s:o,s:o}", "status", is_healthy ? "ok" : text_of(worst, "severity"), "summary", summary,
+                  "node", survey->local->member.node_id, "findings", sorted, "nodes", describe_nodes(survey));
+    if (diagnosis != NULL && add_outage(diagnosis))
+        return diagnosis;
+    json_decref(diagnosis);
+    return NULL;
 }

@@ -112,7 +112,7 @@ const char *cake__advise_on_majority(const cake__assessment_t *assessment)
     if (assessment->hears_strangers)
         return STRANGER_REMEDY;
     if (!cake__is_any_node_missing(assessment))
-        return "An election takes a few seconds. If the state persists, run: datacake doctor";
+        return "An election takes a few seconds. If the state persists, read the logs of the voters.";
     return "Start the missing nodes, or repair the network. If the majority is permanently lost, run: datacake recover";
 }
 

@@ -15,7 +15,7 @@
 
 #define CLOSURE_SHOWN_MS 15000u /* The planner opens a name long before this time, unless it has no majority. */
 
-#define STOPPED_REMEDY "A replacement needs a majority of the voters. If the state persists, run: datacake doctor"
+#define STOPPED_REMEDY "A replacement needs a majority of the voters, so start the voters that are down."
 
 static const cake__node_set_t no_nodes = {.count = 0};
 
