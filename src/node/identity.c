@@ -300,9 +300,16 @@ static void publish(cake_node_t *node)
     cake__buf_init(&bytes, node->alloc);
     cake__identity_card(node, &card);
     cake__card_encode(&card, &bytes);
-    if (bytes.err != 0 ||
-        cake__membership_set_key(node, cake__slice_str(CAKE__IDENTITY_KEY), cake__buf_slice(&bytes)) == CAKE_ENOMEM)
+    const int err = bytes.err != 0
+                        ? bytes.err
+                        : cake__membership_set_key(node, cake__slice_str(CAKE__IDENTITY_KEY), cake__buf_slice(&bytes));
+    if (bytes.err != 0 || err == CAKE_ENOMEM)
         cake__timer_arm_ms(node->env, &node->identity->timer, RETRY_MS);
+    else if (err == CAKE_ENOSPC)
+        cake__log(node->log, CAKE_LOG_ERROR,
+                  "the node cannot publish the UUID of its cluster, because it has used all %u gossip keys; publish "
+                  "fewer names, and restart the node",
+                  CAKE__GOSSIP_KEYS_MAX);
     cake__buf_free(&bytes);
 }
 
