@@ -3,8 +3,10 @@
 
 bool cake__number_of(cake_slice_t text, int64_t *out)
 {
+    if (text.len == 0) /* The data may be NULL. */
+        return false;
     const char *at = text.data, *end = at + text.len;
-    bool is_negative = text.len > 0 && *at == '-';
+    bool is_negative = *at == '-';
     uint64_t number = 0, most = (uint64_t)INT64_MAX + is_negative;
     at += is_negative;
     if (at == end || (*at == '0' && (end - at > 1 || is_negative)))
