@@ -121,7 +121,8 @@ static uint64_t find_essential_nodes(const cake__trial_node_t *node, const char 
     for (size_t set = 0; set < CAKE_COUNT_OF(sets); set++) {
         uint64_t nodes = 0;
         for (unsigned i = 0; i < config->count; i++)
-            nodes |= (sets[set] & cake__raft_bit(i)) != 0 ? cake__node_bit(cake__raft_node_of(config->members[i].id)) : 0;
+            nodes |=
+                (sets[set] & cake__raft_bit(i)) != 0 ? cake__node_bit(cake__raft_node_of(config->members[i].id)) : 0;
         essential |= __builtin_popcountll(nodes) <= 2 ? nodes : 0;
     }
     return essential;
