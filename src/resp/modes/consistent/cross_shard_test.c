@@ -525,7 +525,13 @@ static void a_script_that_waits_for_whole_shards_reserves_them(void **state)
         assert_int_equal(pipeline->route->hosting.is_prepared, i == 0);
         assert_true(is_shard_reserved(&fixture, 1, 0) && is_shard_reserved(&fixture, 1, CAKE__LOCKS_ALL));
         wait_ms(&fixture.site.test, 400);
-        assert_false(is_shard_reserved(&fixture, 1, 0)); /* The lock on node 3 has lasted too long. */
+        /* The lock on node 3 has lasted too long, so the script now reserves the shard only during each attempt. */
+        unsigned reserved_ms = 0;
+        for (unsigned ms = 0; ms < 200; ms++) {
+            reserved_ms += !cake__list_is_empty(&state_on(&fixture, 1)->reservations.list);
+            wait_ms(&fixture.site.test, 1);
+        }
+        assert_in_range(reserved_ms, 0, 100);
         finish(&fixture, pipeline, ":1;");
         close_fixture(&fixture);
     }
