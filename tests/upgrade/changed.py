@@ -23,6 +23,11 @@ MAX_VALUE = Change("server_test.py", '"--max-value-mib", "47"), 2, "46"', '"--ma
                    "--max-value-mib accepts up to 512")
 
 
+def announce_redis_port(file: str) -> Change:
+    return Change(file, "(alone.listen, listener.port)", "(client.port, listener.port)",
+                  "+switch-master had the cluster port of the failed node instead of its Redis port")
+
+
 def allow_binary_keys(files_test: str) -> list[Change]:
     why = "counters and collections now work beside documents whose keys begin with byte FF"
     return [
@@ -143,6 +148,7 @@ CHANGED_SINCE_0_2_0: list[Change] = [
 
 
 CHANGED_SINCE_0_3_0: list[Change] = [
+    announce_redis_port("consistent_server_test.py"),
     *allow_binary_keys("files_test.py"),
     MAX_VALUE,
     Change(
@@ -181,6 +187,7 @@ CHANGED_SINCE_0_3_0: list[Change] = [
 ACROSS_SLOTS = "a sharded database now runs commands and scripts across slots"
 
 CHANGED_SINCE_0_4_0: list[Change] = [
+    announce_redis_port("redis/consistent_server_test.py"),
     Change(
         "redis/sharded_keyspace_test.py",
         """    node = cluster.add("--redis", "127.0.0.1:0", "--redis-db", "0=consistent,keyspace=spread")
@@ -247,7 +254,7 @@ CHANGED_SINCE_0_4_0: list[Change] = [
            "__context__, asyncio.CancelledError", "asyncio.timeout sets no cause in the Python 3.11.2 of Debian 12"),
 ]
 
-CHANGED_SINCE_0_5_0: list[Change] = []
+CHANGED_SINCE_0_5_0: list[Change] = [announce_redis_port("redis/consistent_server_test.py")]
 
 CHANGES = {"0.1.0": CHANGED_SINCE_0_1_0, "0.2.0": CHANGED_SINCE_0_2_0, "0.3.0": CHANGED_SINCE_0_3_0,
            "0.4.0": CHANGED_SINCE_0_4_0, "0.5.0": CHANGED_SINCE_0_5_0}
