@@ -525,8 +525,8 @@ class Node:
 
         Acknowledged writes that only the lost nodes had are gone. Stop all holders of locks before the call.
 
-        :param confirm: Accept the losses of the latest listing, or any losses if no call has listed them within the last
-            hour. Otherwise, the call changes nothing.
+        :param confirm: Accept the losses of the latest listing, or any losses if no call has listed them within the
+            last hour. Otherwise, the call changes nothing.
         :param keep: The ID of the side of a split Raft group that survives. The exception for a split lists the IDs.
         :param timeout: The maximum time to wait, or ``None`` for no limit.
         :param progress: A function that is called with a description of each step, and then of the outcome.

@@ -323,7 +323,8 @@ class Node:
         await operate(self._runtime, timeout, progress, action=lib.CAKE_CLUSTER_DELETE_KEYSPACE, keyspace=c_name(name))
 
     async def copy_keyspace(self, source: str, target: str, *, shards: int | None = None, replicas: int | None = None,
-                            confirm: bool = False, until_idle: Duration | None = None, unverified: bool = False) -> None:
+                            confirm: bool = False, until_idle: Duration | None = None,
+                            unverified: bool = False) -> None:
         """Copy a keyspace into a new or empty sharded keyspace, with its counters, collections and TTLs.
 
         The target rejects all requests until the copy has finished. After an exception, repeat the call. The source may
@@ -603,8 +604,8 @@ class Node:
 
         Acknowledged writes that only the lost nodes had are gone. Stop all holders of locks before the call.
 
-        :param confirm: Accept the losses of the latest listing, or any losses if no call has listed them within the last
-            hour. Otherwise, the call changes nothing.
+        :param confirm: Accept the losses of the latest listing, or any losses if no call has listed them within the
+            last hour. Otherwise, the call changes nothing.
         :param keep: The ID of the side of a split Raft group that survives. The exception for a split lists the IDs.
         :param timeout: The maximum time to wait, or ``None`` for no limit.
         :param progress: A function that is called with a description of each step, and then of the outcome.
