@@ -210,7 +210,8 @@ class Catastrophe:
             assert outcome.status in (0, NEEDS_CONFIRM), outcome.output
             self.listing = Listing(outcome.output)
             text, = blocks("nodes", "Recover from a lost quorum")
-            succeeded(survivor.shell(text, survivor))
+            tokens = re.findall(r"The token of this listing is (\w+)", outcome.output)
+            succeeded(survivor.shell(text.replace("TOKEN", "".join(tokens)), survivor))
         for machine in self.machines:
             if not machine.process:
                 shutil.rmtree(machine.data, ignore_errors=True)
