@@ -25,7 +25,8 @@ SIMULATED_LAYERS = {"crdt", "gossip", "store", "types", "paxos", "register", "ra
 # No process test reads these files, so a fix in one of them does not repeat the process tests.
 NOT_READ_BY_PROCESS_TESTS = ("*_test.c", "tests/mutants/list", "fuzz/corpus/*", "docs/internals/*", "CHANGELOG.md",
                              "CONTRIBUTING.md")
-TEST_SCRIPTS = ("tests/*_test.py", "tests/*_test.sh")
+TEST_SCRIPTS = ("tests/*_test.py", "tests/*_test.sh", "tests/procedures/catastrophes.py", "tests/upgrade/changed.py",
+                "tests/upgrade/reworded.tsv")
 # A test with one of these words can do more if an optional package is installed.
 OPTIONAL_PARTS = re.compile(r"which\(|command -v|skipped|browser|redis_server")
 
