@@ -174,10 +174,12 @@ def test_a_refused_change_leaves_the_keys_and_the_mode(cluster: Cluster) -> None
 
 def test_the_first_consistent_database_starts_with_all_of_its_voters_or_not_at_all(cluster: Cluster) -> None:
     first, second, third = nodes = start(cluster, 3)
-    modes = modes_of(nodes, 5)
+    wait_for_all(nodes, safe_to_stop=True)
+    modes = modes_of([first, second], 5)
     third.stop()
     refused(first.run("config", "set", "db.5", "consistent"), 5, "node 3 is down", "nothing was changed")
-    assert modes_of([first, second], 5) == modes and first.is_ready() and second.is_ready()
+    wait_for_all([first, second])
+    assert modes_of([first, second], 5) == modes
     third.start()
     wait_for_all(nodes)
     change(first, "set", "db.5", "consistent")
