@@ -1,4 +1,4 @@
-/* Tests that a copy which lacks writes serves no other node and no export. */
+/* Tests that a copy which lacks writes serves no other node and no export, and that a lagging clock is corrected. */
 #include "cluster/sharded_test.h"
 
 #include <datacake/backup.h>
@@ -253,9 +253,23 @@ static void a_backup_of_the_store_requires_a_quorum(void **state)
     cluster_close(&cluster);
 }
 
+static void an_idle_voter_corrects_a_clock_that_lags_by_more_than_the_timeout(void **state)
+{
+    voting_t voting = {0};
+    sharded_open(&voting, 3, 1, 1, NULL);
+    int outsider = 1;
+    while (cake__shard_is_local(sharded_at(&voting, outsider)->shards))
+        outsider++;
+    cake__host_jump_clock(cake__world_host(voting.cluster.world, (uint32_t)outsider), -20000);
+    pass_ms(&voting, 30000);
+    assert_int_equal(put_text(&voting.cluster, outsider, "key", "new", CAKE_NONE), 0);
+    voting_close(&voting);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test(an_idle_voter_corrects_a_clock_that_lags_by_more_than_the_timeout),
         cmocka_unit_test(a_full_voter_serves_other_nodes_only_as_the_last_one),
         cmocka_unit_test(a_voter_that_lags_serves_other_nodes_again_when_it_has_caught_up),
         cmocka_unit_test(a_restarted_voter_is_behind_until_it_has_heard_a_quorum),

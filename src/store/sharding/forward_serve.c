@@ -1,5 +1,6 @@
 /* forward_serve.c is the voter's side of forward.h. It admits requests, runs their handlers, and queues the replies. */
 #include "store/documents/lane.h"
+#include "store/documents/stamps.h"
 #include "store/reading/barrier.h"
 #include "store/replicas/peers.h"
 #include "store/sharding/forward_private.h"
@@ -86,6 +87,16 @@ void cake__forwarded_refuse(cake__forwarded_t *request, int err)
     end_serving(served);
 }
 
+/* The refusal carries this node's last timestamp, which corrects the origin's clock. An idle node therefore first takes
+ * a timestamp, unless its own clock is so far ahead that it must not spread. */
+static bool is_past_limit(cake_store_t *store, cake_hlc_t limit)
+{
+    const cake_hlc_t now = clock_now(store);
+    if (now >= limit && !cake__stamps_outrun(store, now, limit, cake__now_ns(store->env)))
+        (void)cake_node_now(store->node);
+    return now >= limit;
+}
+
 static int check_request(cake_store_t *store, unsigned kind, const cake__forwarded_t *request)
 {
     const cake__forwarding_t *forwarding = forwarding_of(store);
@@ -96,7 +107,7 @@ static int check_request(cake_store_t *store, unsigned kind, const cake__forward
         return CAKE_ENOTJOINED;
     const bool is_full =
         forwarding->voter_bytes > 0 && forwarding->voter_bytes + request->body.len > store->options.pending_bytes;
-    return is_full || clock_now(store) >= request->stamp_limit ? CAKE_EBUSY : 0;
+    return is_full || is_past_limit(store, request->stamp_limit) ? CAKE_EBUSY : 0;
 }
 
 static int check_copy(cake__store_shard_t *shard, demand_t demand)
