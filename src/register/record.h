@@ -24,13 +24,13 @@ typedef struct cake__decommission {
     bool may_shrink; /* The node's votes end even if no other node can take them. */
 } cake__decommission_t;
 
-/* How much a part of the cluster may have lost in a recovery. */
+/* In a recovery, the registers or a Raft group can lose nothing, their latest writes, or all of their data. */
 typedef enum cake__extent { CAKE__LOST_NOTHING, CAKE__LOST_WRITES, CAKE__LOST_ALL } cake__extent_t;
 
 /* The plans of the shards record their own losses, with the hash slots. */
 typedef struct cake__recorded_losses {
     uint64_t time_ms;            /* The latest recovery has recorded a loss at this Unix time, unless it is 0. */
-    uint8_t registers, database; /* These members hold a cake__extent_t. */
+    uint8_t registers, database; /* Each is a cake__extent_t. The database is the home group. */
     uint16_t rescued_groups;     /* This many other groups or shards have continued from one replica. */
     uint16_t emptied_groups;     /* This many groups of programs have started again empty. */
 } cake__recorded_losses_t;

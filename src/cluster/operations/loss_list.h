@@ -26,17 +26,17 @@ typedef enum cake__loss_kind {
     CAKE__LOSS_UNKNOWN,       /* A live node has not reported its shards. */
 } cake__loss_kind_t;
 
-/* Every function that says a loss also adds the loss to the listing. */
+/* Adds a loss to the listing. Every function that reports a loss to the operator must also call this function. */
 void cake__loss_list_add(cake__operation_t *operation, cake__loss_kind_t kind, const char *name, uint32_t number);
 
-/* Withdraws request.confirm, and says why, unless the operator's listing has all current losses. The function `list`
- * must say those losses as for an operation without confirm. Its lines are discarded. */
+/* Clears request.confirm, and reports why, if a current loss is missing from the operator's listing. The function
+ * `list` must report the current losses as it would without confirm. Its output is discarded. */
 void cake__loss_list_check(cake__operation_t *operation, void (*list)(cake__operation_t *operation));
 
-/* Publishes the losses that the operation has said, and says their token. */
+/* Gossips the losses that the operation has reported, and adds their token to its output. */
 void cake__loss_list_publish(cake__operation_t *operation);
 
-/* Ends the binding after the operation has succeeded, so that the listing does not apply to the next failure. */
+/* Discards the listing after a success, so that a confirmation after the next failure is not compared with it. */
 void cake__loss_list_retire(cake__operation_t *operation);
 
 #endif

@@ -46,7 +46,7 @@ struct cake__operation {
     uint64_t reports_ns;    /* The latest wait for the reports of the stores began at this time, unless it is 0. */
     bool has_store_reports; /* All live stores have responded since that wait began. */
     uint16_t silent_store;  /* The report of this live node was missing in the latest survey. It may be 0. */
-    cake__buf_t losses;     /* These are the hashes of the losses that the operation has said (loss_list.h). */
+    cake__buf_t losses;     /* These are the hashes of the losses that the operation has reported (loss_list.h). */
     bool is_silent;         /* cake__operation_say discards its lines. */
 
     /* The remaining members belong to operation.c. */

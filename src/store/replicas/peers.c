@@ -124,7 +124,7 @@ int cake__candidates(cake_store_t *store, const cake_candidate_t **out, size_t *
             if (!cake__peer_has_vote(peer))
                 continue;
             store->peers->candidates_are_placed &= peer->is_placed;
-            /* Nodes outside the cluster count for no majority yet: they are chosen last. So are stuck disks. */
+            /* A quorum chooses a peer last if its disk is full or hangs, or if it counts toward no majority yet. */
             const bool is_last = peer->is_degraded || peer->refuses || cake__peer_is_outside(peer);
             store->peers->candidates[store->peers->candidate_count++] =
                 (cake_candidate_t){peer->node_id, peer->status, is_last, peer->data_center};
