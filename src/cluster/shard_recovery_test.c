@@ -1,7 +1,9 @@
-/* These tests run `recover` and `forget` while erased nodes are joining, when the plan cannot show their losses yet. */
+/* These tests run `recover` and `forget` while erased nodes are joining, when the plan cannot show their losses yet.
+ * They also write to an intact shard during a recovery. */
 #include "cluster/shard_port.h"
 #include "cluster/shard_status.h"
 #include "cluster/sharded_test.h"
+#include "node/identity.h"
 #include "store/replicas/peers.h"
 
 #include <stdlib.h>
@@ -269,9 +271,30 @@ static void a_joining_node_expects_a_report_from_every_member(void **state)
     voting_close(&voting);
 }
 
+static int supersede_on_loop(void *node)
+{
+    static const uint16_t survivors[] = {1, 2, 3};
+    return cake__identity_supersede(node, survivors, CAKE_COUNT_OF(survivors));
+}
+
+static void a_forwarded_write_waits_until_its_voter_has_the_new_uuid(void **state)
+{
+    voting_t voting = {0};
+    sharded_open(&voting, 3, 1, 1, NULL);
+    int outsider = 1;
+    while (cake__shard_is_local(sharded_at(&voting, outsider)->shards))
+        outsider++;
+    cake_node_t *node = voting.cluster.members[outsider].node;
+    assert_int_equal(cake__node_call(node, supersede_on_loop, node), 0);
+    pass_ms(&voting, 1);
+    assert_int_equal(put_text(&voting.cluster, outsider, "key", "new", CAKE_NONE), 0);
+    voting_close(&voting);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_forwarded_write_waits_until_its_voter_has_the_new_uuid),
         cmocka_unit_test(a_survivor_lists_the_shards_of_joining_nodes),
         cmocka_unit_test(a_joining_node_lists_the_shards_of_joining_nodes),
         cmocka_unit_test(forget_lists_the_shards_of_joining_nodes),

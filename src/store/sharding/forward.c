@@ -589,14 +589,16 @@ static void recall_requests(cake__peer_t *peer, bool is_undelivered, bool is_ref
     }
 }
 
+/* The server rejects a call with CAKE_ECONFLICT before any handler runs, for example while the UUID of a recovery has
+ * reached only one of the two nodes. */
 static void on_response(cake_reply_t *reply, void *arg)
 {
     cake__peer_t *peer = arg;
     const int err = cake_reply_err(reply);
     const cake_slice_t body = cake_reply_body(reply);
     const bool is_unsent = err != 0 && !cake__reply_was_sent(reply);
-    const bool is_rejected =
-        err == CAKE_EUNAVAILABLE || (err == 0 && body.len == 1 && *(const uint8_t *)body.data == 0);
+    const bool is_rejected = err == CAKE_EUNAVAILABLE || err == CAKE_ECONFLICT ||
+                             (err == 0 && body.len == 1 && *(const uint8_t *)body.data == 0);
     peer->sharding.is_sending = false;
     if (err != 0 || is_rejected)
         recall_requests(peer, is_unsent || is_rejected, is_unsent && err == CAKE_ECONNECTION);
