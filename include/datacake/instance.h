@@ -55,6 +55,8 @@ typedef struct cake_instance_options {
     void *arg;
     /* If this member is true, the files of the store and the registers never return disk space. Default: false. */
     bool never_shrinks;
+    /* If this member is true, the store and the registers neither write nor verify checksums. Default: false. */
+    bool omits_checksums;
 } cake_instance_options_t;
 
 /* This macro initializes a cake_instance_options_t. */

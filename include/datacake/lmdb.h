@@ -30,6 +30,9 @@ typedef struct cake_lmdb_options {
     bool lose_last_writes_on_power_cut; /* MDB_NOMETASYNC: faster, and what its name says; never a damaged file */
     /* If this member is not 0, the files never shrink, and only LMDB itself writes to them. Default: 0. */
     uint64_t never_shrinks;
+    /* If this member is true, opening removes all checksums, so that version 0.5.0 can open the files, and the backend
+     * writes none. Default: false. */
+    bool omits_checksums;
 } cake_lmdb_options_t;
 
 #define CAKE_LMDB_OPTIONS_INIT CAKE_SIZED(cake_lmdb_options_t)

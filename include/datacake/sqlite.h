@@ -30,6 +30,8 @@ typedef struct cake_sqlite_options {
     size_t cache_mib;
     /* If this member is true, the files never shrink, and get no holes. Default: false. */
     bool never_shrinks;
+    /* If this member is true, the backend neither writes nor verifies checksums. Default: false. */
+    bool omits_checksums;
 } cake_sqlite_options_t;
 
 #define CAKE_SQLITE_OPTIONS_INIT CAKE_SIZED(cake_sqlite_options_t)

@@ -422,7 +422,7 @@ CAKE_API int cake_store_sync_cancelable(cake_store_t *store, bool (*is_canceled)
 typedef enum cake_damage_kind {
     CAKE_DAMAGE_MISSING,   /* the node knows the document, but the storage has no row for it */
     CAKE_DAMAGE_STRANGE,   /* the storage has a row that the node does not know */
-    CAKE_DAMAGE_WRONG,     /* the row is of another write */
+    CAKE_DAMAGE_WRONG,     /* the row is of another write, or its value has changed */
     CAKE_DAMAGE_DIFFERENT, /* replica node_id has another document, or only one of the two has it */
     CAKE_DAMAGE_STORAGE    /* the storage's own check found damage: see why */
 } cake_damage_kind_t;

@@ -15,10 +15,16 @@
 
 int cake__open_backend(cake__backend_options_t options, const char *path, cake_storage_t **out)
 {
-    const cake_lmdb_options_t lmdb = {
-        .size = sizeof lmdb, .log = options.log, .lanes = options.lanes, .never_shrinks = !options.shrinks};
-    const cake_sqlite_options_t sqlite = {
-        .size = sizeof sqlite, .log = options.log, .lanes = options.lanes, .never_shrinks = !options.shrinks};
+    const cake_lmdb_options_t lmdb = {.size = sizeof lmdb,
+                                      .log = options.log,
+                                      .lanes = options.lanes,
+                                      .never_shrinks = !options.shrinks,
+                                      .omits_checksums = options.omits_checksums};
+    const cake_sqlite_options_t sqlite = {.size = sizeof sqlite,
+                                          .log = options.log,
+                                          .lanes = options.lanes,
+                                          .never_shrinks = !options.shrinks,
+                                          .omits_checksums = options.omits_checksums};
     return strcmp(options.kind, "lmdb") == 0 ? cake_lmdb_open(path, &lmdb, out) : cake_sqlite_open(path, &sqlite, out);
 }
 

@@ -8,6 +8,7 @@ typedef struct cake__backend_options {
     const char *kind; /* The kind is "sqlite" or "lmdb". */
     unsigned lanes;
     bool shrinks;
+    bool omits_checksums;
     const cake_log_t *log;
 } cake__backend_options_t;
 

@@ -140,8 +140,10 @@ static int open_storage(const opening_t *opening, const char *path, cake_storage
 {
     if (!opening->instance->has_directory)
         return cake_memory_open(storage);
-    const cake__backend_options_t backend = {
-        .kind = opening->options.storage, .shrinks = !opening->options.never_shrinks, .log = &opening->instance->log};
+    const cake__backend_options_t backend = {.kind = opening->options.storage,
+                                             .shrinks = !opening->options.never_shrinks,
+                                             .omits_checksums = opening->options.omits_checksums,
+                                             .log = &opening->instance->log};
     return cake__open_backend(backend, path, storage);
 }
 

@@ -148,7 +148,12 @@ static int put_number(MDB_txn *txn, MDB_dbi table, const char *name, uint32_t nu
 
 int cake__lmdb_env_touch(cake__lmdb_lane_t *lane, MDB_txn *txn)
 {
-    return put_number(txn, lane->tables[CAKE__TABLE_ABOUT], "version", CAKE__LMDB_VERSION);
+    return cake__lmdb_put_version(txn, lane->tables[CAKE__TABLE_ABOUT], lane->version);
+}
+
+int cake__lmdb_put_version(MDB_txn *txn, MDB_dbi about, uint32_t version)
+{
+    return put_number(txn, about, "version", version);
 }
 
 static int get_number(MDB_txn *txn, MDB_dbi table, const char *name, uint32_t *number)
@@ -161,6 +166,12 @@ static int get_number(MDB_txn *txn, MDB_dbi table, const char *name, uint32_t *n
         return MDB_CORRUPTED;
     *number = (uint32_t)cake__load_le(value.mv_data, 4);
     return 0;
+}
+
+int cake__lmdb_get_version(MDB_txn *txn, MDB_dbi about, uint32_t *version)
+{
+    const int code = get_number(txn, about, "version", version);
+    return code == MDB_NOTFOUND ? MDB_CORRUPTED : code;
 }
 
 static int open_table(MDB_txn *txn, cake__lmdb_table_t table, unsigned flags, MDB_dbi *out)
@@ -324,8 +335,9 @@ static int open_tables(cake__lmdb_lane_t *lane, MDB_txn *txn, uint32_t version)
     }
     if (code == 0 && version < 3)
         code = cake__lmdb_drop_held_ids(lane, txn);
-    if (code == 0 && version < CAKE__LMDB_VERSION)
-        code = put_number(txn, lane->tables[CAKE__TABLE_ABOUT], "version", CAKE__LMDB_VERSION);
+    lane->version = version > CAKE__LMDB_PLAIN ? version : CAKE__LMDB_PLAIN;
+    if (code == 0 && version < CAKE__LMDB_PLAIN)
+        code = cake__lmdb_env_touch(lane, txn);
     return code == 0 ? cake__late_load(lane, txn) : code;
 }
 
@@ -334,7 +346,7 @@ static int open_tables(cake__lmdb_lane_t *lane, MDB_txn *txn, uint32_t version)
 static int open_or_migrate(cake__lmdb_lane_t *lane, MDB_txn *txn, uint32_t version)
 {
     int code = open_tables(lane, txn, version);
-    while (code == MDB_MAP_FULL && version < CAKE__LMDB_VERSION) {
+    while (code == MDB_MAP_FULL && version < CAKE__LMDB_PLAIN) {
         mdb_txn_abort(txn);
         txn = NULL;
         code = grow_map(lane); /* nobody reads yet */
@@ -347,9 +359,8 @@ static int open_or_migrate(cake__lmdb_lane_t *lane, MDB_txn *txn, uint32_t versi
         code = mdb_txn_commit(txn);
     else if (txn != NULL)
         mdb_txn_abort(txn);
-    if (code == 0 && version < CAKE__LMDB_VERSION)
-        cake__log(&lane->storage->log, CAKE_LOG_INFO, "%s: upgraded to format version %u", lane->path,
-                  CAKE__LMDB_VERSION);
+    if (code == 0 && version < CAKE__LMDB_PLAIN)
+        cake__log(&lane->storage->log, CAKE_LOG_INFO, "%s: upgraded to format version %u", lane->path, lane->version);
     return code;
 }
 
@@ -487,7 +498,7 @@ bool cake__lmdb_env_is_broken(cake__lmdb_lane_t *lane)
     return code == MDB_PANIC;
 }
 
-int cake__lmdb_env_open(cake__lmdb_lane_t *lane, unsigned *lanes)
+int cake__lmdb_env_open(cake__lmdb_lane_t *lane, unsigned *lanes, bool checks_pages)
 {
     const cake_log_t *log = &lane->storage->log;
     off_t size_before = -1;
@@ -499,6 +510,8 @@ int cake__lmdb_env_open(cake__lmdb_lane_t *lane, unsigned *lanes)
     int code = open_lane_env(lane);
     if (code == 0)
         code = fill_up(lane, &size_before);
+    if (code == 0 && checks_pages && !lane->storage->verifier.is_off)
+        code = cake__lmdb_check_pages(lane);
     if (code != 0)
         err = refuse(lane->path, cake__lmdb_err(code),
                      code == MDB_CORRUPTED ? "the file is truncated or damaged" : mdb_strerror(code), log);
@@ -540,23 +553,38 @@ int cake__lmdb_open_for_copy(const char *path, MDB_env **env, unsigned *lanes, c
     return 0;
 }
 
+static int verify_copy(MDB_txn *txn, cake__verifier_t *verifier, uint32_t *version)
+{
+    cake__lmdb_lane_t lane = {0};
+    int code = open_table(txn, CAKE__TABLE_ABOUT, 0, &lane.tables[CAKE__TABLE_ABOUT]);
+    if (code == 0)
+        code = cake__lmdb_get_version(txn, lane.tables[CAKE__TABLE_ABOUT], version);
+    if (code != 0 || *version != CAKE__LMDB_VERSION)
+        return code;
+    for (int i = 0; i < CAKE__TABLES && code == 0; i++)
+        code = open_table(txn, (cake__lmdb_table_t)i, 0, &lane.tables[i]);
+    return code != 0 ? code : cake__lmdb_verify_checksums(&lane, txn, verifier, true);
+}
+
 /* Nobody has the copy yet, and publishing syncs it. */
-int cake__lmdb_mark_copy(const char *path)
+int cake__lmdb_mark_copy(const char *path, cake__verifier_t *verifier)
 {
     MDB_env *env = NULL;
     MDB_txn *txn = NULL;
     MDB_dbi metas;
     MDB_val name = cake__val(CAKE_JOINED_META, strlen(CAKE_JOINED_META)), before;
-    MDB_val value = cake__val(CAKE_JOINED_IN_COPY, strlen(CAKE_JOINED_IN_COPY));
+    uint32_t version = 0;
     int code = open_env(path, 0, MDB_NOLOCK | MDB_NOSYNC, &env);
     if (code == 0)
         code = mdb_txn_begin(env, NULL, 0, &txn);
+    if (code == 0 && (code = verify_copy(txn, verifier, &version)) == MDB_NOTFOUND)
+        code = MDB_CORRUPTED;
     if (code == 0)
         code = open_table(txn, CAKE__TABLE_METAS, 0, &metas);
     if (code == 0)
         code = mdb_get(txn, metas, &name, &before);
     if (code == 0)
-        code = mdb_put(txn, metas, &name, &value, 0);
+        code = cake__lmdb_put_meta(txn, metas, version, cake__val_slice(name), cake__slice_str(CAKE_JOINED_IN_COPY));
     if (code == 0)
         code = mdb_txn_commit(txn);
     else if (txn != NULL)
@@ -578,7 +606,7 @@ static int open_again(cake__lmdb_lane_t *lane)
 {
     unsigned lanes = lane->storage->lane_count;
     cake__lmdb_env_close(lane);
-    return cake__lmdb_env_open(lane, &lanes);
+    return cake__lmdb_env_open(lane, &lanes, false);
 }
 
 /* The map may move: nobody may read in it. Where there is no address space for it, LMDB has let go of the old one. */

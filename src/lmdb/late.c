@@ -392,10 +392,9 @@ int cake__late_merge(cake__lmdb_lane_t *lane, MDB_txn *txn)
     return code;
 }
 
-int cake__late_count(const cake__table_ref_t *ref, size_t *count)
+int cake__late_sum(const cake__table_ref_t *ref, uint64_t *sum)
 {
     int code = 0;
-    *count = 0;
     for (unsigned i = 0; i < 2 && code == 0; i++) {
         MDB_cursor *cursor;
         MDB_val number, value, found;
@@ -410,7 +409,10 @@ int cake__late_count(const cake__table_ref_t *ref, size_t *count)
             memcpy(bytes + 4, (const uint8_t *)value.mv_data + 4, 16);
             MDB_val key = cake__val(bytes, sizeof bytes);
             int status = mdb_get(ref->txn, ref->lane->tables[CAKE__TABLE_IDS], &key, &found);
-            *count += status == MDB_NOTFOUND;
+            const cake_slice_t long_key =
+                cake__slice((const uint8_t *)value.mv_data + CAKE__LATE_HEAD, value.mv_size - CAKE__LATE_HEAD);
+            if (status == MDB_NOTFOUND)
+                *sum += cake__lmdb_id_hash(cake__load_le(value.mv_data, 4), bytes + 4, long_key);
             code = status == MDB_NOTFOUND ? 0 : status;
         }
         if (code == 0 || code == MDB_NOTFOUND || code == MDB_CORRUPTED)

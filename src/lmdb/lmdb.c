@@ -24,8 +24,9 @@ static int lane_path(const char *dir, unsigned lane, char out[CAKE__PATH_MAX])
 /* Every row is reached through rows, and every long one by its id as well. */
 typedef struct tally {
     cake__table_ref_t ref;
-    size_t rows;
-    size_t by_id; /* rows whose id does not hold the key */
+    bool is_opening; /* The pages have just been checked, so equal sums prove that the lookups by id work. */
+    size_t rows, large_rows;
+    uint64_t ids_sum; /* of the rows that need an entry in ids */
     uint8_t key[CAKE_KEY_MAX];
     const char *problem;
 } tally_t;
@@ -33,15 +34,34 @@ typedef struct tally {
 static int check_row(void *arg, const cake_row_t *row)
 {
     tally_t *tally = arg;
-    cake_row_t same;
+    cake__lmdb_row_t same;
     tally->rows++;
     if (cake_id_holds_key(&row->id))
         return 0;
-    tally->by_id++;
-    if (cake__lmdb_fetch_row(&tally->ref, &row->id, tally->key, &same) == 0 && cake__slice_equal(same.key, row->key))
+    const bool is_large = row->key.len >= CAKE__LMDB_DIRECT_MAX;
+    tally->large_rows += is_large;
+    tally->ids_sum += is_large ? 0 : cake__lmdb_id_hash(tally->ref.keyspace, row->id.bytes, row->key);
+    if (tally->is_opening && !is_large)
+        return 0;
+    const int code = is_large ? cake__lmdb_get_row(&tally->ref, row->key, &same)
+                              : cake__lmdb_fetch_row(&tally->ref, &row->id, tally->key, &same);
+    if (code == 0 && cake__slice_equal(same.row.key, row->key))
         return 0;
     tally->problem = "a document with a long key cannot be found by its ID";
     return CAKE_ECORRUPT;
+}
+
+static int sum_ids(const cake__table_ref_t *ref, uint64_t *sum)
+{
+    MDB_cursor *cursor;
+    MDB_val place, key;
+    int code = mdb_cursor_open(ref->txn, ref->lane->tables[CAKE__TABLE_IDS], &cursor);
+    if (code != 0)
+        return code;
+    while ((code = mdb_cursor_get(cursor, &place, &key, MDB_NEXT)) == 0 && place.mv_size == CAKE__LATE_HEAD)
+        *sum += cake__lmdb_id_hash(cake__load_be(place.mv_data, 4), (uint8_t *)place.mv_data + 4, cake__val_slice(key));
+    mdb_cursor_close(cursor);
+    return code == MDB_NOTFOUND ? cake__late_sum(ref, sum) : code == 0 ? MDB_CORRUPTED : code;
 }
 
 /* How many keyspaces have rows, whatever their names. */
@@ -105,28 +125,31 @@ static int check_metas(const cake__table_ref_t *ref)
     return code == MDB_NOTFOUND ? 0 : code == 0 ? MDB_CORRUPTED : code;
 }
 
-static int check_lane(cake__lmdb_lane_t *lane, char *report, size_t size)
+/* At opening, the check reads no values. */
+static int check_lane(cake__lmdb_lane_t *lane, bool is_opening, char *report, size_t size)
 {
     cake__lmdb_reader_t *reader;
-    MDB_stat ids, large;
-    size_t late = 0;
+    MDB_stat large;
+    uint64_t ids_sum = 0;
     int err = cake__lmdb_reader_take_long(lane, &reader);
     if (err != 0)
         return err;
-    tally_t tally = {.ref = {lane, reader->txn, 0, NULL}};
+    tally_t tally = {.ref = {lane, reader->txn, 0, NULL}, .is_opening = is_opening};
     int code = check_keyspaces(lane, &tally);
     if (code == 0)
         code = check_metas(&tally.ref);
     if (code == 0)
-        code = mdb_stat(reader->txn, lane->tables[CAKE__TABLE_IDS], &ids);
-    if (code == 0)
         code = mdb_stat(reader->txn, lane->tables[CAKE__TABLE_LARGE], &large);
     if (code == 0)
-        code = cake__late_count(&tally.ref, &late);
-    if (code == 0 && ids.ms_entries + late + large.ms_entries != tally.by_id) {
-        tally.problem = "the ID index has entries without a document";
+        code = sum_ids(&tally.ref, &ids_sum);
+    if (code == 0 && (ids_sum != tally.ids_sum || large.ms_entries != tally.large_rows)) {
+        tally.problem =
+            is_opening ? "the ID index does not match the documents" : "the ID index has entries without a document";
         code = MDB_CORRUPTED;
     }
+    if (code == 0 &&
+        (code = cake__lmdb_verify_checksums(lane, reader->txn, &lane->storage->verifier, !is_opening)) == MDB_CORRUPTED)
+        tally.problem = CAKE__CHECKSUM_MISMATCH;
     cake__lmdb_reader_give(reader);
     if (code != 0 && size > 0)
         snprintf(report, size, "%s: %s", lane->path, tally.problem != NULL ? tally.problem : mdb_strerror(code));
@@ -140,12 +163,13 @@ static int lmdb_check(cake_storage_t *storage, char *report, size_t size)
     if (size > 0)
         report[0] = '\0';
     for (unsigned i = 0; i < lmdb->lane_count && err == 0; i++)
-        err = check_lane(&lmdb->lanes[i], report, size);
+        err = check_lane(&lmdb->lanes[i], false, report, size);
     return err;
 }
 
-static int copy_env(MDB_env *env, unsigned lane, const char *dir, const cake_log_t *log)
+static int copy_env(MDB_env *env, unsigned lane, const char *dir, cake__verifier_t *verifier)
 {
+    const cake_log_t *log = verifier->log;
     char path[CAKE__PATH_MAX], draft[CAKE__PATH_MAX];
     int err = lane_path(dir, lane, path);
     int len = snprintf(draft, sizeof draft, "%s.new", path);
@@ -155,7 +179,7 @@ static int copy_env(MDB_env *env, unsigned lane, const char *dir, const cake_log
     if (code == 0 && chmod(draft, CAKE__FILE_MODE) != 0) /* until now nobody else could enter the directory */
         code = errno;
     if (code == 0)
-        code = cake__lmdb_mark_copy(draft);
+        code = cake__lmdb_mark_copy(draft, verifier);
     if (code != 0) {
         cake__log(log, CAKE_LOG_ERROR, "%s: %s", draft, mdb_strerror(code));
         return cake__lmdb_err(code);
@@ -169,7 +193,7 @@ static int backup_lane(cake__lmdb_lane_t *lane, const char *dir)
     int err = cake__lmdb_reader_take_long(lane, &reader);
     if (err != 0)
         return err;
-    err = copy_env(lane->env, lane->number, dir, &lane->storage->log);
+    err = copy_env(lane->env, lane->number, dir, &lane->storage->verifier);
     cake__lmdb_reader_give(reader);
     return err;
 }
@@ -266,6 +290,7 @@ static cake__lmdb_t *new_storage(const char *dir, const cake__lmdb_settings_t *s
         lmdb->log = *settings->given.log;
     snprintf(lmdb->dir, sizeof lmdb->dir, "%s", dir);
     cake__names_init(&lmdb->names, &lmdb->alloc);
+    lmdb->verifier = (cake__verifier_t){settings->given.omits_checksums, lmdb->dir, &lmdb->log, NULL};
     for (unsigned i = 0; i < lanes; i++) {
         lmdb->lanes[i].storage = lmdb;
         lmdb->lanes[i].number = i;
@@ -276,11 +301,11 @@ static cake__lmdb_t *new_storage(const char *dir, const cake__lmdb_settings_t *s
     return lmdb;
 }
 
-static int open_lane(cake__lmdb_t *lmdb, unsigned number, unsigned *lanes)
+static int open_lane(cake__lmdb_t *lmdb, unsigned number, unsigned *lanes, bool checks_pages)
 {
     cake__lmdb_lane_t *lane = &lmdb->lanes[number];
     int err = lane_path(lmdb->dir, number, lane->path);
-    return err != 0 ? err : cake__lmdb_env_open(lane, lanes);
+    return err != 0 ? err : cake__lmdb_env_open(lane, lanes, checks_pages);
 }
 
 static int check_unfinished(const char *dir, const char *path, unsigned number, const cake__lmdb_settings_t *settings)
@@ -296,7 +321,7 @@ static int check_unfinished(const char *dir, const char *path, unsigned number, 
     if (lmdb == NULL)
         return CAKE_ENOMEM;
     lane = &lmdb->lanes[number];
-    int err = open_lane(lmdb, number, &lanes);
+    int err = open_lane(lmdb, number, &lanes, true);
     if (err == 0)
         err = cake__lmdb_reader_take(lane, &reader);
     if (err == 0) {
@@ -344,13 +369,22 @@ static int settle_dir(const char *dir, const cake__lmdb_settings_t *settings, un
     if (lmdb == NULL)
         return CAKE_ENOMEM;
     *lanes = 0;
-    err = open_lane(lmdb, 0, lanes);
+    err = open_lane(lmdb, 0, lanes, true);
     lmdb_close(&lmdb->base);
     if (err == 0 && settings->given.lanes != 0 && *lanes != settings->given.lanes) {
         cake__log(settings->given.log, CAKE_LOG_ERROR, "%s was created with %u lanes and cannot be opened with %u", dir,
                   *lanes, settings->given.lanes);
         err = CAKE_ECONFLICT;
     }
+    return err;
+}
+
+static int check_at_opening(cake__lmdb_lane_t *lane)
+{
+    char report[sizeof lane->path + 128] = "";
+    const int err = check_lane(lane, true, report, sizeof report);
+    if (report[0] != '\0')
+        cake__log(&lane->storage->log, CAKE_LOG_ERROR, "%s", report);
     return err;
 }
 
@@ -363,13 +397,16 @@ static int open_lanes(const char *dir, const cake__lmdb_settings_t *settings, un
     int err = 0;
     for (unsigned i = 0; i < lanes && err == 0; i++) {
         unsigned count = lanes;
-        err = open_lane(lmdb, i, &count);
+        err = open_lane(lmdb, i, &count, i > 0); /* settle_dir has checked the pages of lane 0. */
         if (err == 0)
             err = cake__lmdb_load_names(&lmdb->lanes[i]);
         if (err == 0)
             err = cake__reserve_open(&lmdb->lanes[i].reserve, dir, i);
         if (err == 0)
             cake__lmdb_env_grow_ahead(&lmdb->lanes[i]); /* the map of a large file ends where the file does */
+        if (err == 0)
+            err = lmdb->verifier.is_off ? cake__lmdb_change_version(&lmdb->lanes[i], CAKE__LMDB_PLAIN)
+                                        : check_at_opening(&lmdb->lanes[i]);
     }
     if (err != 0) {
         lmdb_close(&lmdb->base);
@@ -456,7 +493,7 @@ static int copy_lane(const char *from, unsigned number, const char *draft, const
         return err == CAKE_ENOTFOUND ? CAKE_ECORRUPT : err;
     err = cake__lmdb_open_for_copy(path, &env, lanes, log);
     if (err == 0)
-        err = copy_env(env, number, draft, log);
+        err = copy_env(env, number, draft, &(cake__verifier_t){.dir = from, .log = log});
     if (env != NULL)
         mdb_env_close(env);
     return err;

@@ -11,11 +11,12 @@
  *      ids     keyspace number u32, id -> key                    for keys that their id does not contain
  *      late-0, late-1   number u64 (native) -> keyspace number u32, id, key   new entries for ids (late.c)
  *      large   keyspace number u32, id -> record with its key    for keys of 507 bytes and more (rows.c)
- *      metas   name -> value
+ *      metas   name -> value, checksum u64                       version 3 has no checksum (checksums.c)
  *
  *   env.c    opening, growing, closing an environment      rows.c   records within a transaction
  *   late.c   new ids of long keys, which are collected and then moved to table ids, many at once
  *   write.c  batches   read.c  reads   lmdb.c  the storage as a whole: open, check, backup, close
+ *   checksums.c   the change between versions 3 and 4     page_check.c   the check of all pages at opening
  *   shrink.c, free_list.c, pages.c   returning unused space to the file system
  *
  * Threads: a writer holds the lock of the lane's shrinker. Any thread may read, and holds a slot of the lane during its
@@ -32,13 +33,16 @@
 #include "disk/names.h"
 #include "disk/reserve.h"
 #include "disk/shrinker.h"
+#include "storage/checksum.h"
 #include "storage/storage.h"
 
-#define CAKE__LMDB_VERSION   3u /* 1: without late-0 and late-1; 2: ids held keys of up to 15 bytes only */
-#define CAKE__LMDB_MAP_BYTES (UINT64_C(1) << 30) /* where a process has little address space; else 64 times as much */
-#define CAKE__LMDB_READERS   256u
-#define CAKE__LATE_HEAD      20u /* of an entry in late-0 or late-1: keyspace, id; the key follows */
-#define CAKE__LMDB_SLOTS     48u /* reads at once; more wait. A thread may hold all, and ThreadSanitizer allows 64 */
+#define CAKE__LMDB_VERSION    4u
+#define CAKE__LMDB_PLAIN      3u /* without checksums; 1: without late-0 and late-1; 2: ids held keys of up to 15 bytes */
+#define CAKE__LMDB_MAP_BYTES  (UINT64_C(1) << 30) /* where a process has little address space; else 64 times as much */
+#define CAKE__LMDB_DIRECT_MAX 507u /* The record of a key of this many bytes or more is in the table `large`. */
+#define CAKE__LMDB_READERS    256u
+#define CAKE__LATE_HEAD       20u /* of an entry in late-0 or late-1: keyspace, id; the key follows */
+#define CAKE__LMDB_SLOTS      48u /* reads at once; more wait. A thread may hold all, and ThreadSanitizer allows 64 */
 
 typedef enum cake__lmdb_table {
     CAKE__TABLE_ABOUT,
@@ -115,6 +119,7 @@ typedef struct cake__lmdb_lane {
     char path[1024];
     MDB_env *env;
     MDB_dbi tables[CAKE__TABLES];
+    uint32_t version;    /* This is CAKE__LMDB_VERSION or CAKE__LMDB_PLAIN. Only the writer uses the member. */
     uint64_t refused;    /* the last transaction, if its commit failed: it must not show; 0: it did not fail */
     bool is_sure;        /* the meta pages that were found at opening are on the disk */
     int64_t next_name;   /* the number of the next new keyspace */
@@ -141,6 +146,7 @@ typedef struct cake__lmdb {
     cake__dir_lock_t lock;
     unsigned lane_count;
     cake__names_t names;
+    cake__verifier_t verifier;
     char dir[1024];
     cake__lmdb_lane_t lanes[];
 } cake__lmdb_t;
@@ -184,11 +190,12 @@ int cake__lmdb_make(const char *dir, const char *path, unsigned lane, unsigned l
 
 /* Opens a file read-only while another process may write to it. Sets *lanes to the number of lanes. */
 int cake__lmdb_open_for_copy(const char *path, MDB_env **env, unsigned *lanes, const cake_log_t *log);
-int cake__lmdb_mark_copy(const char *path); /* marks CAKE_JOINED_META in a copy, if it is there; a code of LMDB */
+/* Verifies a copy, and marks CAKE_JOINED_META in it, if it is there; a code of LMDB */
+int cake__lmdb_mark_copy(const char *path, cake__verifier_t *verifier);
 
 /* Opens the lane's file and checks that it is this lane, of *lanes in all. 0: *lanes is set to their number. After an
  * error lane->env is NULL. */
-int cake__lmdb_env_open(cake__lmdb_lane_t *lane, unsigned *lanes);
+int cake__lmdb_env_open(cake__lmdb_lane_t *lane, unsigned *lanes, bool checks_pages);
 void cake__lmdb_env_close(cake__lmdb_lane_t *lane);
 int cake__lmdb_env_grow(cake__lmdb_lane_t *lane);        /* doubles the map; the caller must have no transaction */
 void cake__lmdb_env_grow_ahead(cake__lmdb_lane_t *lane); /* the same, if much of it is used and nobody reads */
@@ -204,6 +211,24 @@ uint64_t cake__lmdb_env_oldest_reader(cake__lmdb_lane_t *lane);
 /* Makes a transaction commit even if it changes no row. Returns a code of LMDB. */
 int cake__lmdb_env_touch(cake__lmdb_lane_t *lane, MDB_txn *txn);
 const char *cake__lmdb_table_name(cake__lmdb_table_t table);
+/* These functions access the version in the table `about`, and return a code of LMDB. */
+int cake__lmdb_get_version(MDB_txn *txn, MDB_dbi about, uint32_t *version);
+int cake__lmdb_put_version(MDB_txn *txn, MDB_dbi about, uint32_t version);
+
+/* ---- checksums.c ------------------------------------------------------------------------------------------------- */
+
+/* Adds the checksums of the metas, or removes all checksums. Returns 0 or a CAKE_E code. */
+int cake__lmdb_change_version(cake__lmdb_lane_t *lane, uint32_t version);
+/* The other functions return codes of LMDB. This one verifies a stored meta, and removes the checksum from *value. */
+int cake__lmdb_verify_meta(const cake__verifier_t *verifier, uint32_t version, MDB_val name, MDB_val *value);
+int cake__lmdb_put_meta(MDB_txn *txn, MDB_dbi metas, uint32_t version, cake_slice_t name, cake_slice_t value);
+/* Verifies all metas, and also all rows if has_rows is true. The function uses only the table handles of the lane. */
+int cake__lmdb_verify_checksums(cake__lmdb_lane_t *lane, MDB_txn *txn, cake__verifier_t *verifier, bool has_rows);
+
+/* ---- page_check.c ------------------------------------------------------------------------------------------------ */
+
+/* Returns a code of LMDB. No transaction may write meanwhile. */
+int cake__lmdb_check_pages(cake__lmdb_lane_t *lane);
 
 /* ---- shrink.c ---------------------------------------------------------------------------------------------------- */
 
@@ -219,11 +244,28 @@ typedef struct cake__table_ref {
     MDB_cursor *rows; /* for batches: puts keys that follow each other without a search from the root; NULL: none */
 } cake__table_ref_t;
 
+/* Every cake_row_t that rows.c passes to a callback is the first member of this struct. */
+typedef struct cake__lmdb_row {
+    cake_row_t row;
+    uint64_t checksum; /* The number 0 means that the record has none. */
+} cake__lmdb_row_t;
+
 int cake__lmdb_put_row(const cake__table_ref_t *ref, const cake_write_t *write);
 int cake__lmdb_erase_row(const cake__table_ref_t *ref, const cake_id_t *id); /* 0 when there is none */
-int cake__lmdb_get_row(const cake__table_ref_t *ref, cake_slice_t key, cake_row_t *row);
+int cake__lmdb_get_row(const cake__table_ref_t *ref, cake_slice_t key, cake__lmdb_row_t *row);
 int cake__lmdb_fetch_row(const cake__table_ref_t *ref, const cake_id_t *id, uint8_t key[CAKE_KEY_MAX],
-                         cake_row_t *row); /* the row's key may be in `key` */
+                         cake__lmdb_row_t *row); /* the row's key may be in `key` */
+
+/* The functions of rows.c verify no checksum, because a scan passes rows that it does not use. This function does, and
+ * returns 0 or CAKE_ECORRUPT. */
+static inline int cake__lmdb_verify_row(cake__verifier_t *verifier, cake_slice_t keyspace, const cake_row_t *row,
+                                        bool has_value)
+{
+    const uint64_t checksum = ((const cake__lmdb_row_t *)row)->checksum;
+    return checksum == 0 ? 0 : cake__verify_row(verifier, keyspace, row, has_value, checksum);
+}
+
+int cake__lmdb_drop_checksums(cake__lmdb_lane_t *lane, MDB_txn *txn);
 
 /* Changes the rows of a file from version 2 to version 3, but not the version number in it. */
 int cake__lmdb_drop_held_ids(cake__lmdb_lane_t *lane, MDB_txn *txn);
@@ -232,7 +274,7 @@ int cake__lmdb_drop_held_ids(cake__lmdb_lane_t *lane, MDB_txn *txn);
  * is what fn returned. */
 int cake__lmdb_each_row(const cake__table_ref_t *ref, cake_slice_t from, cake_row_fn fn, void *arg, int *from_fn);
 
-/* ---- late.c: for the lane's writer, except find and count. An int is a code of LMDB ------------------------------ */
+/* ---- late.c: for the lane's writer, except find and sum. An int is a code of LMDB ------------------------------ */
 void cake__late_init(cake__lmdb_lane_t *lane);
 void cake__late_free(cake__lmdb_lane_t *lane);
 int cake__late_load(cake__lmdb_lane_t *lane, MDB_txn *txn); /* reads the tables again */
@@ -243,7 +285,13 @@ int cake__late_erase(const cake__table_ref_t *ref, const cake_id_t *id); /* 0 wh
 int cake__late_merge(cake__lmdb_lane_t *lane, MDB_txn *txn);             /* moves some ids; before each commit */
 void cake__late_settle(cake__lmdb_lane_t *lane, bool is_committed);
 int cake__late_find(const cake__table_ref_t *ref, const cake_id_t *id, uint8_t key[CAKE_KEY_MAX], size_t *len);
-int cake__late_count(const cake__table_ref_t *ref, size_t *count); /* how many are not in ids yet */
+/* Adds the cake__lmdb_id_hash of each entry that is not in ids yet to *sum. */
+int cake__late_sum(const cake__table_ref_t *ref, uint64_t *sum);
+
+static inline uint64_t cake__lmdb_id_hash(uint64_t keyspace, const void *id, cake_slice_t key)
+{
+    return cake__stored_hash(key, cake__stored_hash(cake__slice(id, sizeof(cake_id_t)), keyspace));
+}
 
 /* ---- write.c, read.c --------------------------------------------------------------------------------------------- */
 int cake__lmdb_write(cake_storage_t *storage, const cake_batch_t *batch);

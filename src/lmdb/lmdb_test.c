@@ -53,8 +53,8 @@ static void refuses_other_programs_and_newer_versions(void **state)
     disk_make(&lmdb_kind, &dir, 1);
     set_about(dir.path, "version", CAKE__LMDB_VERSION + 1, false);
     check_refused(&lmdb_kind, dir.path, CAKE_EVERSION);
-    assert_true(strstr(cake__test_said, "has format 4") != NULL &&
-                strstr(cake__test_said, "up to 3") != NULL); /* both are named */
+    assert_true(strstr(cake__test_said, "has format 5") != NULL &&
+                strstr(cake__test_said, "up to 4") != NULL); /* both are named */
     set_about(dir.path, "version", CAKE__LMDB_VERSION, false);
     disk_check_row(&lmdb_kind, dir.path);
     set_about(dir.path, "lane", 1, false);
@@ -77,8 +77,10 @@ static void open_older(unsigned version)
     cake_storage_close(storage);
     if (version == 1)
         make_version_1(dir.path);
-    else
+    else if (version == 2)
         assert_true(make_version_2(dir.path) > 0);
+    else
+        make_version_3(dir.path);
     set_about(dir.path, "lane", 1, false); /* refused, and not migrated either */
     check_refused(&lmdb_kind, dir.path, CAKE_ECORRUPT);
     assert_int_equal(version_of(dir.path), version);
@@ -179,8 +181,10 @@ static void finds_damage(void **state)
         while (model.last < 20 || ((cake__lmdb_t *)(void *)storage)->lanes[0].late.halves[0].count == 0)
             assert_int_equal(crash_write(storage, model.last + 1, &model), 0);
         cake_storage_close(storage);
+        make_version_3(dir.path);
         do_damage(dir.path, &damages[i]);
-        assert_int_equal(open_dir(dir.path, &storage), damages[i].on_open);
+        assert_int_equal(open_dir(dir.path, &storage), CAKE_ECORRUPT);
+        assert_int_equal(open_without_checksums(dir.path, &storage), damages[i].on_open);
         if (damages[i].says != NULL) {
             assert_int_equal(storage->ops->check(storage, report, sizeof report), CAKE_ECORRUPT);
             if (strstr(report, damages[i].says) == NULL)
@@ -302,7 +306,7 @@ static void keys_alike_can_be_added_and_erased_however_many_there_are(void **sta
     assert_int_equal(cake__suite_commit_one(&suite, cake__suite_put("k", slice, value, 1)), 0);
     cake_storage_close(suite.storage);
     fill_bucket(dir.path, 60000);
-    assert_int_equal(open_dir(dir.path, &suite.storage), 0);
+    assert_int_equal(open_without_checksums(dir.path, &suite.storage), 0); /* The added entries have no records. */
     assert_int_equal(cake__suite_commit_one(&suite, cake__suite_erase("k", slice)), 0);
     cake__suite_expect_absent(&suite, "k", slice);
     key[CAKE_KEY_MAX - 1]++;

@@ -70,6 +70,7 @@ int cake__lmdb_page_node(const cake__page_file_t *file, const uint8_t *page, siz
         node->page = head.value_bytes | (uint64_t)head.flags << 32;
         return 0;
     }
+    node->flags = head.flags;
     node->value = cake__slice(overflows ? NULL : page + value_at, head.value_bytes);
     if (overflows)
         memcpy(&node->page, page + value_at, sizeof node->page);

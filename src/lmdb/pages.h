@@ -69,6 +69,7 @@ typedef struct cake__page_node {
     cake_slice_t key;
     cake_slice_t value; /* The data is NULL if the value is in overflow pages. */
     uint64_t page;      /* This is the child of a branch, or the first overflow page, or 0. */
+    uint16_t flags;     /* Only a node of a leaf has flags. */
 } cake__page_node_t;
 
 /* These functions return codes of LMDB. MDB_VERSION_MISMATCH means that the file has another layout. */

@@ -44,7 +44,7 @@ static void make_old(const char *dir, crash_model_t *model)
     make_compact(dir);
 }
 
-static const power_versions_t versions = {make_old, NULL, open_dir, version_of, 1, CAKE__LMDB_VERSION};
+static const power_versions_t versions = {make_old, NULL, open_dir, version_of, 1, CAKE__LMDB_PLAIN};
 
 /* A meta page is on the disk though its write failed, and the old one could not be put back: the migration has happened
  * after all. */

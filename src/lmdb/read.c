@@ -259,16 +259,19 @@ int cake__lmdb_get(cake_storage_t *storage, cake_slice_t keyspace, cake_slice_t 
 {
     cake__table_ref_t ref;
     cake__lmdb_reader_t *reader;
-    cake_row_t row;
+    cake__lmdb_row_t stored;
+    const cake_row_t *row = &stored.row;
     *doc = NULL;
     int err = begin(storage, keyspace, false, &ref, &reader), from_doc = 0;
     if (err != 0)
         return err;
-    int code = cake__lmdb_get_row(&ref, key, &row);
-    if (code == 0 && row.is_tombstone) {
+    int code = cake__lmdb_get_row(&ref, key, &stored);
+    if (code == 0)
+        from_doc = cake__lmdb_verify_row(&ref.lane->storage->verifier, keyspace, row, true);
+    if (code == 0 && row->is_tombstone) {
         code = MDB_NOTFOUND;
-    } else if (code == 0) {
-        *doc = cake_doc_new(&ref.lane->storage->alloc, key, row.value, row.hlc, row.dot);
+    } else if (code == 0 && from_doc == 0) {
+        *doc = cake_doc_new(&ref.lane->storage->alloc, key, row->value, row->hlc, row->dot);
         from_doc = *doc == NULL ? CAKE_ENOMEM : 0;
     }
     return finish(&ref, reader, code, from_doc);
@@ -283,11 +286,13 @@ int cake__lmdb_fetch(cake_storage_t *storage, cake_slice_t keyspace, const cake_
     if (err != 0)
         return err == CAKE_ENOTFOUND ? 0 : err;
     for (size_t i = 0; i < count && code == 0 && from_fn == 0; i++) {
-        cake_row_t row;
+        cake__lmdb_row_t stored;
         uint8_t key[CAKE_KEY_MAX];
-        code = cake__lmdb_fetch_row(&ref, &ids[i], key, &row);
+        code = cake__lmdb_fetch_row(&ref, &ids[i], key, &stored);
         if (code == 0)
-            from_fn = fn(arg, &row);
+            from_fn = cake__lmdb_verify_row(&ref.lane->storage->verifier, keyspace, &stored.row, true);
+        if (code == 0 && from_fn == 0)
+            from_fn = fn(arg, &stored.row);
         else if (code == MDB_NOTFOUND)
             code = 0;
     }
@@ -297,6 +302,8 @@ int cake__lmdb_fetch(cake_storage_t *storage, cake_slice_t keyspace, const cake_
 /* Between the walk through all rows and the callback. done: stops the walk without being an error. */
 typedef struct scan {
     const cake_scan_t *range;
+    cake__verifier_t *verifier;
+    cake_slice_t keyspace;
     cake_row_fn fn;
     void *arg;
     size_t count;
@@ -319,10 +326,12 @@ static int scan_row(void *arg, const cake_row_t *row)
     scan->is_done = !cake__slice_has_prefix(row->key, range->prefix);
     if (scan->is_done)
         return CAKE_ECANCELED;
-    if ((row->is_tombstone && scan->skip_key == NULL) ||
-        (range->after.len > 0 && cake__slice_equal(row->key, range->after)))
+    if (range->after.len > 0 && cake__slice_equal(row->key, range->after))
         return 0;
-    int err = range->keys_only ? tell_key(scan, row) : scan->fn(scan->arg, row);
+    int err = cake__lmdb_verify_row(scan->verifier, scan->keyspace, row, !range->keys_only);
+    if (err != 0 || (row->is_tombstone && scan->skip_key == NULL))
+        return err;
+    err = range->keys_only ? tell_key(scan, row) : scan->fn(scan->arg, row);
     scan->is_done = err == 0 && !row->is_tombstone && ++scan->count == range->limit;
     scan->is_skipping = err == 0 && !scan->is_done && scan->skip_key != NULL && scan->skip_key->len > 0;
     return scan->is_done || scan->is_skipping ? CAKE_ECANCELED : err;
@@ -332,7 +341,8 @@ int cake__lmdb_scan(cake_storage_t *storage, cake_slice_t keyspace, const cake_s
 {
     cake__table_ref_t ref;
     cake__lmdb_reader_t *reader;
-    scan_t scan = {.range = range, .fn = fn, .arg = arg, .skip_key = cake_scan_skip_key(fn, arg)};
+    scan_t scan = {range, &cake__lmdb_of(storage)->verifier,      keyspace, fn,
+                   arg,   .skip_key = cake_scan_skip_key(fn, arg)};
     int from_fn, err = begin(storage, keyspace, true, &ref, &reader);
     if (err != 0)
         return err == CAKE_ENOTFOUND ? 0 : err;
@@ -349,14 +359,16 @@ int cake__lmdb_scan(cake_storage_t *storage, cake_slice_t keyspace, const cake_s
 
 static int metadata_row(void *arg, const cake_row_t *row)
 {
-    return tell_key(arg, row);
+    const scan_t *scan = arg;
+    const int err = cake__lmdb_verify_row(scan->verifier, scan->keyspace, row, false);
+    return err != 0 ? err : tell_key(scan, row);
 }
 
 int cake__lmdb_metadata(cake_storage_t *storage, cake_slice_t keyspace, cake_row_fn fn, void *arg)
 {
     cake__table_ref_t ref;
     cake__lmdb_reader_t *reader;
-    scan_t scan = {.fn = fn, .arg = arg};
+    scan_t scan = {NULL, &cake__lmdb_of(storage)->verifier, keyspace, fn, arg};
     int from_fn, err = begin(storage, keyspace, true, &ref, &reader);
     if (err != 0)
         return err == CAKE_ENOTFOUND ? 0 : err;
@@ -374,15 +386,22 @@ int cake__lmdb_metas(cake_storage_t *storage, unsigned number, cake_slice_t pref
     cake__lmdb_lane_t *lane = &lmdb->lanes[number];
     if (cake__space_is_asked(prefix))
         return cake__lmdb_report_space(lane, fn, arg);
+    if (cake__verifier_accept(&lmdb->verifier, prefix))
+        return 0;
     int from_fn = 0, err = cake__lmdb_reader_take(lane, &reader);
     if (err != 0)
         return err;
     cake__table_ref_t ref = {lane, reader->txn, 0, NULL};
-    int code = mdb_cursor_open(reader->txn, lane->tables[CAKE__TABLE_METAS], &cursor);
+    uint32_t version = 0;
+    int code = cake__lmdb_get_version(reader->txn, lane->tables[CAKE__TABLE_ABOUT], &version);
+    if (code == 0)
+        code = mdb_cursor_open(reader->txn, lane->tables[CAKE__TABLE_METAS], &cursor);
     if (code == 0) {
         MDB_val name = cake__val(prefix.data, prefix.len), value;
         code = mdb_cursor_get(cursor, &name, &value, prefix.len == 0 ? MDB_FIRST : MDB_SET_RANGE);
         while (code == 0 && from_fn == 0 && cake__slice_has_prefix(cake__val_slice(name), prefix)) {
+            if ((code = cake__lmdb_verify_meta(&lmdb->verifier, version, name, &value)) != 0)
+                break;
             from_fn = fn(arg, cake__val_slice(name), cake__val_slice(value));
             code = mdb_cursor_get(cursor, &name, &value, MDB_NEXT);
         }

@@ -1,6 +1,9 @@
 /* Rows within one transaction.
  *
- *      record   kind u8 | parts u8 | hlc u64 | actor u64 | seq u64 | [id 16] | [key length u16, key] | value
+ *      record   kind u8 | parts u8 | hlc u64 | actor u64 | seq u64 | [checksum u64] | [id 16] | [key length u16, key]
+ *               | value
+ *
+ * Both kind and parts say whether a record has a checksum, so one changed byte cannot turn the checksum into a value.
  *
  * LMDB's keys have 511 bytes at most, ours too, and four go to the keyspace. So keys of DIRECT_MAX bytes and more share
  * the row of their first DIRECT_MAX bytes, a bucket:
@@ -14,12 +17,14 @@
 
 #include "base/bytes.h"
 
-#define DIRECT_MAX 507u
+#define DIRECT_MAX CAKE__LMDB_DIRECT_MAX
 #define TAIL_MAX   4u
 #define HEADER     26u
 #define PART_ID    1u
 #define PART_KEY   2u
-#define PARTS      3u
+#define PART_SUM   4u
+#define PARTS      7u
+#define KIND_SUM   0x80u
 #define ENTRY      21u                 /* of a bucket */
 #define BUCKET_MAX (UINT32_C(1) << 30) /* LMDB takes four times as much */
 
@@ -75,7 +80,9 @@ static int put_record(const cake__table_ref_t *ref, cake__lmdb_table_t table, co
 {
     bool is_tombstone = write->kind == CAKE_WRITE_TOMBSTONE;
     size_t value_len = is_tombstone ? 0 : write->value.len;
-    size_t len = HEADER + (parts & PART_ID ? 16 : 0) + (parts & PART_KEY ? 2 + write->key.len : 0) + value_len;
+    const size_t checksum_len = ref->lane->version > CAKE__LMDB_PLAIN ? CAKE__CHECKSUM_BYTES : 0;
+    size_t len =
+        HEADER + checksum_len + (parts & PART_ID ? 16 : 0) + (parts & PART_KEY ? 2 + write->key.len : 0) + value_len;
     MDB_val value = cake__val(NULL, len);
     int code = put(ref, table, key, &value, MDB_RESERVE | flags);
     if (code != 0)
@@ -86,7 +93,12 @@ static int put_record(const cake__table_ref_t *ref, cake__lmdb_table_t table, co
     cake__store_le(to + 2, write->hlc, 8);
     cake__store_le(to + 10, write->dot.actor, 8);
     cake__store_le(to + 18, write->dot.seq, 8);
-    to += HEADER;
+    if (checksum_len > 0) {
+        to[0] |= KIND_SUM;
+        to[1] |= PART_SUM;
+        cake__store_le(to + HEADER, cake__write_checksum(write), CAKE__CHECKSUM_BYTES);
+    }
+    to += HEADER + checksum_len;
     if (parts & PART_ID) {
         memcpy(to, write->id.bytes, 16);
         to += 16;
@@ -102,14 +114,17 @@ static int put_record(const cake__table_ref_t *ref, cake__lmdb_table_t table, co
 }
 
 /* Without a key in it, the record gets the one given. Slices point into the map. */
-static int read_record(MDB_val record, cake_slice_t key, cake_row_t *row)
+static int read_record(MDB_val record, cake_slice_t key, cake__lmdb_row_t *out)
 {
     cake__reader_t reader = cake__reader(record.mv_data, record.mv_size);
+    cake_row_t *row = &out->row;
     uint8_t kind = cake__get_u8(&reader), parts = cake__get_u8(&reader);
+    kind ^= parts & PART_SUM ? KIND_SUM : 0;
     *row = (cake_row_t){.key = key, .is_tombstone = kind != 0};
     row->hlc = cake__get_u64(&reader);
     row->dot.actor = cake__get_u64(&reader);
     row->dot.seq = cake__get_u64(&reader);
+    out->checksum = parts & PART_SUM ? cake__get_u64(&reader) : 0;
     const uint8_t *id = parts & PART_ID ? cake__get_bytes(&reader, 16) : NULL;
     if (parts & PART_KEY) {
         row->key.len = cake__get_u16(&reader);
@@ -264,7 +279,8 @@ static int erase_direct(const cake__table_ref_t *ref, const cake_id_t *id, cake_
 int cake__lmdb_erase_row(const cake__table_ref_t *ref, const cake_id_t *id)
 {
     MDB_val found;
-    cake_row_t row;
+    cake__lmdb_row_t stored;
+    const cake_row_t *row = &stored.row;
     uint8_t key[CAKE_KEY_MAX];
     size_t len;
     if (cake_id_holds_key(id)) {
@@ -279,17 +295,17 @@ int cake__lmdb_erase_row(const cake__table_ref_t *ref, const cake_id_t *id)
     if (code == MDB_NOTFOUND)
         code = get(ref, CAKE__TABLE_LARGE, &by_id, &found);
     if (code == 0)
-        code = read_record(found, cake__slice(NULL, 0), &row);
+        code = read_record(found, cake__slice(NULL, 0), &stored);
     if (code == 0) {
-        memcpy(key, row.key.data, row.key.len);
-        code = row.key.len < DIRECT_MAX ? MDB_CORRUPTED : change_bucket(ref, cake__slice(key, row.key.len), id, true);
+        memcpy(key, row->key.data, row->key.len);
+        code = row->key.len < DIRECT_MAX ? MDB_CORRUPTED : change_bucket(ref, cake__slice(key, row->key.len), id, true);
         if (code == 0)
             code = del(ref, CAKE__TABLE_LARGE, &by_id);
     }
     return code == MDB_NOTFOUND ? 0 : code;
 }
 
-static int get_large(const cake__table_ref_t *ref, const cake_id_t *id, cake_row_t *row)
+static int get_large(const cake__table_ref_t *ref, const cake_id_t *id, cake__lmdb_row_t *row)
 {
     MDB_val record;
     table_key_t by_id = key_of_id(ref->keyspace, id);
@@ -297,7 +313,7 @@ static int get_large(const cake__table_ref_t *ref, const cake_id_t *id, cake_row
     return code != 0 ? code : read_record(record, cake__slice(NULL, 0), row);
 }
 
-int cake__lmdb_get_row(const cake__table_ref_t *ref, cake_slice_t key, cake_row_t *row)
+int cake__lmdb_get_row(const cake__table_ref_t *ref, cake_slice_t key, cake__lmdb_row_t *row)
 {
     MDB_val record;
     cake_id_t id;
@@ -312,7 +328,8 @@ int cake__lmdb_get_row(const cake__table_ref_t *ref, cake_slice_t key, cake_row_
     return code != 0 ? code : read_record(record, key, row);
 }
 
-int cake__lmdb_fetch_row(const cake__table_ref_t *ref, const cake_id_t *id, uint8_t key[CAKE_KEY_MAX], cake_row_t *row)
+int cake__lmdb_fetch_row(const cake__table_ref_t *ref, const cake_id_t *id, uint8_t key[CAKE_KEY_MAX],
+                         cake__lmdb_row_t *row)
 {
     char room[CAKE_ID_KEY_MAX];
     cake_slice_t held = cake_id_key(id, room);
@@ -335,13 +352,13 @@ static int each_in_bucket(const cake__table_ref_t *ref, cake_slice_t bucket, cak
         return MDB_CORRUPTED;
     for (size_t at = 0; at < bucket.len && *from_fn == 0; at += ENTRY) {
         cake_id_t id;
-        cake_row_t row;
+        cake__lmdb_row_t stored;
         memcpy(id.bytes, entries + at + 1 + TAIL_MAX, 16);
-        int code = get_large(ref, &id, &row);
+        int code = get_large(ref, &id, &stored);
         if (code != 0)
             return code == MDB_NOTFOUND ? MDB_CORRUPTED : code;
-        if (cake__slice_compare(row.key, from) >= 0)
-            *from_fn = fn(arg, &row);
+        if (cake__slice_compare(stored.row.key, from) >= 0)
+            *from_fn = fn(arg, &stored.row);
     }
     return 0;
 }
@@ -361,10 +378,10 @@ int cake__lmdb_each_row(const cake__table_ref_t *ref, cake_slice_t from, cake_ro
             break;
         cake_slice_t rest = cake__slice((const uint8_t *)key.mv_data + 4, key.mv_size - 4);
         if (rest.len < DIRECT_MAX) {
-            cake_row_t row;
-            code = read_record(value, rest, &row);
+            cake__lmdb_row_t stored;
+            code = read_record(value, rest, &stored);
             if (code == 0)
-                *from_fn = fn(arg, &row);
+                *from_fn = fn(arg, &stored.row);
         } else {
             code = each_in_bucket(ref, cake__val_slice(value), from, fn, arg, from_fn);
         }
@@ -375,26 +392,53 @@ int cake__lmdb_each_row(const cake__table_ref_t *ref, cake_slice_t from, cake_ro
     return code == MDB_NOTFOUND ? 0 : code;
 }
 
-/* ---- files of version 2, whose ids held keys of up to 15 bytes only ---------------------------------------------- */
+/* ---- changes of the version -------------------------------------------------------------------------------------- */
 
-/* The record again without its id. */
-static int drop_id(const cake__table_ref_t *ref, MDB_cursor *cursor, const MDB_val *place, const MDB_val *record)
+/* The record again without its first part, which has part_len bytes. */
+static int drop_part(const cake__table_ref_t *ref, MDB_cursor *cursor, const MDB_val *place, const MDB_val *record,
+                     unsigned part, size_t part_len)
 {
     const cake_alloc_t *alloc = &ref->lane->storage->alloc;
-    uint8_t at[4 + CAKE_ID_KEY_MAX]; /* a copy, as of the record: LMDB moves what it gave */
-    size_t len = record->mv_size - 16;
+    uint8_t at[4 + CAKE_KEY_MAX]; /* a copy, as of the record: LMDB moves what it gave */
+    size_t len = record->mv_size - part_len;
     uint8_t *bytes = cake__malloc(alloc, len);
     if (bytes == NULL)
         return ENOMEM;
     memcpy(at, place->mv_data, place->mv_size);
     memcpy(bytes, record->mv_data, HEADER);
-    bytes[1] = 0;
-    memcpy(bytes + HEADER, (const uint8_t *)record->mv_data + HEADER + 16, len - HEADER);
+    bytes[0] &= (uint8_t)~KIND_SUM;
+    bytes[1] &= (uint8_t)~part;
+    memcpy(bytes + HEADER, (const uint8_t *)record->mv_data + HEADER + part_len, len - HEADER);
     MDB_val key = cake__val(at, place->mv_size), value = cake__val(bytes, len);
     int code = mdb_cursor_put(cursor, &key, &value, MDB_CURRENT);
     cake__free(alloc, bytes);
     return code;
 }
+
+static int drop_checksums_of(const cake__table_ref_t *ref, cake__lmdb_table_t table)
+{
+    MDB_cursor *cursor;
+    MDB_val key, record;
+    int code = mdb_cursor_open(ref->txn, ref->lane->tables[table], &cursor);
+    if (code != 0)
+        return code;
+    while (code == 0 && (code = mdb_cursor_get(cursor, &key, &record, MDB_NEXT)) == 0) {
+        const bool is_record = key.mv_size < 4 + DIRECT_MAX && record.mv_size >= HEADER + CAKE__CHECKSUM_BYTES;
+        if (is_record && (((const uint8_t *)record.mv_data)[1] & PART_SUM) != 0)
+            code = drop_part(ref, cursor, &key, &record, PART_SUM, CAKE__CHECKSUM_BYTES);
+    }
+    mdb_cursor_close(cursor);
+    return code == MDB_NOTFOUND ? 0 : code;
+}
+
+int cake__lmdb_drop_checksums(cake__lmdb_lane_t *lane, MDB_txn *txn)
+{
+    const cake__table_ref_t ref = {lane, txn, 0, NULL};
+    const int code = drop_checksums_of(&ref, CAKE__TABLE_ROWS);
+    return code != 0 ? code : drop_checksums_of(&ref, CAKE__TABLE_LARGE);
+}
+
+/* ---- files of version 2, whose ids held keys of up to 15 bytes only ---------------------------------------------- */
 
 static int drop_ids_of_rows(const cake__table_ref_t *ref)
 {
@@ -407,7 +451,7 @@ static int drop_ids_of_rows(const cake__table_ref_t *ref)
     while (code == 0 && (code = mdb_cursor_get(cursor, &key, &record, MDB_NEXT)) == 0) {
         bool is_held = key.mv_size > 4 && cake_id_of_key(cake__slice((uint8_t *)key.mv_data + 4, key.mv_size - 4), &id);
         if (is_held && record.mv_size >= HEADER + 16 && ((uint8_t *)record.mv_data)[1] == PART_ID)
-            code = drop_id(ref, cursor, &key, &record);
+            code = drop_part(ref, cursor, &key, &record, PART_ID, 16);
     }
     mdb_cursor_close(cursor);
     return code == MDB_NOTFOUND ? 0 : code;

@@ -2,6 +2,7 @@
 #ifndef CAKE_LMDB_VERSION_TEST_H
 #define CAKE_LMDB_VERSION_TEST_H
 
+#include "disk/dir_test.h"
 #include "lmdb/lmdb.h"
 
 static inline MDB_txn *version_begin(const char *dir, unsigned flags)
@@ -85,9 +86,24 @@ static inline void version_add_id(MDB_cursor *rows, MDB_val place, MDB_val recor
     assert_int_equal(mdb_put(txn, table, &key, &value, 0), 0);
 }
 
+static inline int open_without_checksums(const char *dir, cake_storage_t **storage)
+{
+    const cake_log_t log = {cake__test_log, NULL, CAKE_LOG_WARN};
+    const cake_lmdb_options_t options = {.size = sizeof options, .log = &log, .omits_checksums = true};
+    return cake_lmdb_open(dir, &options, storage);
+}
+
+static inline void make_version_3(const char *dir)
+{
+    cake_storage_t *storage = NULL;
+    assert_int_equal(open_without_checksums(dir, &storage), 0);
+    cake_storage_close(storage);
+}
+
 /* Turns a file into one of version 2, where ids hold only keys of up to 15 bytes. Returns the number of longer keys. */
 static inline unsigned make_version_2(const char *dir)
 {
+    make_version_3(dir);
     MDB_txn *txn = version_begin(dir, 0);
     MDB_dbi table;
     MDB_cursor *cursor;

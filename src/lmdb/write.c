@@ -130,9 +130,9 @@ static int write_metas(cake__lmdb_lane_t *lane, MDB_txn *txn, const cake_batch_t
     int code = 0;
     for (size_t i = 0; i < batch->meta_count && code == 0; i++) {
         const cake_meta_write_t *meta = &batch->metas[i];
-        MDB_val name = cake__val(meta->name.data, meta->name.len), value = cake__val(meta->value.data, meta->value.len);
+        MDB_val name = cake__val(meta->name.data, meta->name.len);
         if (meta->value.data != NULL)
-            code = mdb_put(txn, lane->tables[CAKE__TABLE_METAS], &name, &value, 0);
+            code = cake__lmdb_put_meta(txn, lane->tables[CAKE__TABLE_METAS], lane->version, meta->name, meta->value);
         else
             code = mdb_del(txn, lane->tables[CAKE__TABLE_METAS], &name, NULL);
         if (code == MDB_NOTFOUND)
@@ -300,6 +300,9 @@ static int write_batch(cake__lmdb_lane_t *lane, const cake_batch_t *batch)
     cake__lmdb_readers_reset_idle(lane);
     if (!only_removes && !leaves_room(lane, batch))
         return CAKE_ENOSPC;
+    if (!only_removes && !lane->storage->verifier.is_off &&
+        (err = cake__lmdb_change_version(lane, CAKE__LMDB_VERSION)) != 0)
+        return err;
     return cake__lmdb_write_change(lane, &(cake__lmdb_change_t){apply_batch, &copy}, only_removes);
 }
 

@@ -13,27 +13,25 @@
 #define READER_CACHE_KIB "16384"
 #define BOUND_MAX        512 /* above every key and meta name: that many bytes of 0xff */
 
-#define ROW_COLUMNS "key, hlc, actor, seq, id"
+#define SELECT_ROWS(value) "SELECT " CAKE__SQLITE_ROW_COLUMNS ", " value ", " CAKE__SQLITE_CHECKSUM " FROM documents"
+#define WITHOUT_VALUE      "CASE WHEN value IS NOT NULL THEN x'' END"
 
 static const char *const texts[CAKE__READ_STATEMENTS] = {
     [CAKE__READ_BEGIN] = "BEGIN",
     [CAKE__READ_END] = "COMMIT",
     [CAKE__READ_KEYSPACE] = "SELECT number FROM keyspaces WHERE name = ?1",
-    [CAKE__READ_GET] = "SELECT hlc, actor, seq, value FROM documents WHERE keyspace = ?1 AND key = ?2",
-    [CAKE__READ_BY_KEY] = ("SELECT " ROW_COLUMNS ", value FROM documents WHERE keyspace = ?1 AND key = ?2"),
-    [CAKE__READ_BY_ID] = ("SELECT " ROW_COLUMNS ", value FROM documents WHERE keyspace = ?1 AND id = ?2"),
-    [CAKE__READ_SCAN] = ("SELECT " ROW_COLUMNS ", value FROM documents"
-                         " WHERE keyspace = ?1 AND key >= ?2 AND key < ?3 ORDER BY key"),
-    [CAKE__READ_SCAN_KEYS] = ("SELECT " ROW_COLUMNS ", CASE WHEN value IS NOT NULL THEN x'' END FROM documents"
-                              " WHERE keyspace = ?1 AND key >= ?2 AND key < ?3 ORDER BY key"),
+    [CAKE__READ_BY_KEY] = (SELECT_ROWS("value") " WHERE keyspace = ?1 AND key = ?2"),
+    [CAKE__READ_BY_ID] = (SELECT_ROWS("value") " WHERE keyspace = ?1 AND id = ?2"),
+    [CAKE__READ_SCAN] = (SELECT_ROWS("value") " WHERE keyspace = ?1 AND key >= ?2 AND key < ?3 ORDER BY key"),
+    [CAKE__READ_SCAN_KEYS] =
+        (SELECT_ROWS(WITHOUT_VALUE) " WHERE keyspace = ?1 AND key >= ?2 AND key < ?3 ORDER BY key"),
     [CAKE__READ_COUNT] =
         ("WITH most (n) AS (SELECT coalesce(max(rowid) - (SELECT min(rowid) FROM documents) + 1, 0) / 8"
          " FROM documents) SELECT count(*), n FROM most,"
          " (SELECT 1 FROM documents WHERE keyspace = ?1 LIMIT (SELECT n + 1 FROM most))"),
-    [CAKE__READ_METADATA] = ("SELECT " ROW_COLUMNS ", value IS NULL FROM documents WHERE keyspace = ?1"),
-    [CAKE__READ_METADATA_ALL] =
-        ("SELECT " ROW_COLUMNS ", value IS NULL FROM documents NOT INDEXED WHERE keyspace = ?1"),
-    [CAKE__READ_METAS] = "SELECT name, value FROM metas WHERE name >= ?1 AND name < ?2",
+    [CAKE__READ_METADATA] = (SELECT_ROWS(WITHOUT_VALUE) " WHERE keyspace = ?1"),
+    [CAKE__READ_METADATA_ALL] = (SELECT_ROWS(WITHOUT_VALUE) " NOT INDEXED WHERE keyspace = ?1"),
+    [CAKE__READ_METAS] = ("SELECT name, value, " CAKE__SQLITE_CHECKSUM " FROM metas WHERE name >= ?1 AND name < ?2"),
 };
 
 /* ---- the pool ---------------------------------------------------------------------------------------------------- */
@@ -174,8 +172,8 @@ static int finish(cake__sqlite_lane_t *lane, cake__reader_connection_t *reader, 
     return from_callback != 0 ? from_callback : err;
 }
 
-/* From ROW_COLUMNS; CAKE_ECORRUPT when they cannot be ours. */
-static int read_row(sqlite3_stmt *statement, cake_row_t *row)
+/* From CAKE__SQLITE_ROW_COLUMNS; CAKE_ECORRUPT when they cannot be ours. */
+static int read_head(sqlite3_stmt *statement, cake_row_t *row)
 {
     *row = (cake_row_t){
         .key = column_bytes(statement, 0),
@@ -190,6 +188,34 @@ static int read_row(sqlite3_stmt *statement, cake_row_t *row)
         return CAKE_ECORRUPT;
     memcpy(row->id.bytes, id.data, id.len);
     return cake_id_holds_key(&row->id) ? CAKE_ECORRUPT : 0; /* an id that holds a key belongs to that key */
+}
+
+static bool is_out_of_memory(sqlite3_stmt *statement)
+{
+    return sqlite3_errcode(sqlite3_db_handle(statement)) == SQLITE_NOMEM;
+}
+
+int cake__sqlite_read_row(cake__verifier_t *verifier, cake_slice_t keyspace, sqlite3_stmt *statement, bool has_value,
+                          cake_row_t *row)
+{
+    const int err = read_head(statement, row);
+    row->is_tombstone = sqlite3_column_type(statement, 5) == SQLITE_NULL;
+    if (has_value && !row->is_tombstone)
+        row->value = column_bytes(statement, 5);
+    if (is_out_of_memory(statement))
+        return CAKE_ENOMEM;
+    uint64_t checksum;
+    const bool has_checksum = err == 0 && cake__sqlite_read_checksum(statement, 6, &checksum);
+    return has_checksum ? cake__verify_row(verifier, keyspace, row, has_value, checksum) : err;
+}
+
+int cake__sqlite_verify_meta(cake__verifier_t *verifier, sqlite3_stmt *statement)
+{
+    const cake_slice_t name = column_bytes(statement, 0), value = column_bytes(statement, 1);
+    if (is_out_of_memory(statement))
+        return CAKE_ENOMEM;
+    uint64_t checksum;
+    return cake__sqlite_read_checksum(statement, 2, &checksum) ? cake__verify_meta(verifier, name, value, checksum) : 0;
 }
 
 /* CAKE_ENOTFOUND when this snapshot does not have it. */
@@ -230,19 +256,17 @@ int cake__sqlite_get(cake_storage_t *storage, cake_slice_t keyspace, cake_slice_
     int err = find(storage, keyspace, &number, &lane, &reader);
     if (err != 0)
         return err;
-    sqlite3_stmt *statement = reader->statements[CAKE__READ_GET];
+    sqlite3_stmt *statement = reader->statements[CAKE__READ_BY_KEY];
     sqlite3_bind_int64(statement, 1, number);
     (void)cake__sqlite_bind(statement, 2, key);
     int code = sqlite3_step(statement);
-    err = CAKE_ENOTFOUND;
-    if (code == SQLITE_ROW && sqlite3_column_type(statement, 3) != SQLITE_NULL) {
-        cake_dot_t dot = {(uint64_t)sqlite3_column_int64(statement, 1), (uint64_t)sqlite3_column_int64(statement, 2)};
-        cake_slice_t value = column_bytes(statement, 3);
-        bool is_lost = sqlite3_errcode(reader->db) == SQLITE_NOMEM;
-        if (!is_lost)
-            *doc = cake_doc_new(&lane->storage->alloc, key, value, (uint64_t)sqlite3_column_int64(statement, 0), dot);
-        err = *doc == NULL ? CAKE_ENOMEM : 0;
-    }
+    cake_row_t row;
+    err = code == SQLITE_ROW ? cake__sqlite_read_row(&lane->storage->verifier, keyspace, statement, true, &row)
+                             : CAKE_ENOTFOUND;
+    if (err == 0 && row.is_tombstone)
+        err = CAKE_ENOTFOUND;
+    else if (err == 0 && (*doc = cake_doc_new(&lane->storage->alloc, key, row.value, row.hlc, row.dot)) == NULL)
+        err = CAKE_ENOMEM;
     if (code != SQLITE_ROW && code != SQLITE_DONE)
         err = cake__sqlite_err(reader->db, code);
     (void)finish(lane, reader, statement, code, err);
@@ -250,8 +274,8 @@ int cake__sqlite_get(cake_storage_t *storage, cake_slice_t keyspace, cake_slice_
     return err;
 }
 
-static int fetch_one(cake__sqlite_lane_t *lane, cake__reader_connection_t *reader, int64_t number, const cake_id_t *id,
-                     cake_row_fn fn, void *arg)
+static int fetch_one(cake__sqlite_lane_t *lane, cake__reader_connection_t *reader, cake_slice_t keyspace,
+                     int64_t number, const cake_id_t *id, cake_row_fn fn, void *arg)
 {
     char room[CAKE_ID_KEY_MAX];
     bool is_held = cake_id_holds_key(id);
@@ -261,11 +285,7 @@ static int fetch_one(cake__sqlite_lane_t *lane, cake__reader_connection_t *reade
     int code = sqlite3_step(statement), err = 0;
     if (code == SQLITE_ROW) {
         cake_row_t row;
-        err = read_row(statement, &row);
-        row.is_tombstone = sqlite3_column_type(statement, 5) == SQLITE_NULL;
-        row.value = row.is_tombstone ? cake__slice(NULL, 0) : column_bytes(statement, 5);
-        if (err == 0 && sqlite3_errcode(reader->db) == SQLITE_NOMEM)
-            err = CAKE_ENOMEM;
+        err = cake__sqlite_read_row(&lane->storage->verifier, keyspace, statement, true, &row);
         if (err == 0)
             err = fn(arg, &row);
     }
@@ -282,7 +302,7 @@ int cake__sqlite_fetch(cake_storage_t *storage, cake_slice_t keyspace, const cak
     if (err != 0)
         return err == CAKE_ENOTFOUND ? 0 : err;
     for (size_t i = 0; i < count && err == 0; i++)
-        err = fetch_one(lane, reader, number, &ids[i], fn, arg);
+        err = fetch_one(lane, reader, keyspace, number, &ids[i], fn, arg);
     cake__sqlite_reader_give(lane, reader);
     return err;
 }
@@ -311,27 +331,22 @@ static int seek(sqlite3_stmt *statement, cake_slice_t key)
     return cake__sqlite_err(NULL, sqlite3_bind_blob64(statement, 2, key.data, key.len, SQLITE_TRANSIENT));
 }
 
-static int scan_rows(cake__reader_connection_t *reader, sqlite3_stmt *statement, const cake_scan_t *range,
-                     cake_row_fn fn, void *arg, int *code)
+static int scan_rows(cake__verifier_t *verifier, cake_slice_t keyspace, sqlite3_stmt *statement,
+                     const cake_scan_t *range, cake_row_fn fn, void *arg, int *code)
 {
     const cake_slice_t *skip_key = cake_scan_skip_key(fn, arg);
     size_t count = 0;
     int err = 0;
     while (err == 0 && (*code = sqlite3_step(statement)) == SQLITE_ROW) {
-        const bool is_tombstone = sqlite3_column_type(statement, 5) == SQLITE_NULL;
-        if (is_tombstone && skip_key == NULL)
+        if (range->after.len > 0 && cake__slice_equal(column_bytes(statement, 0), range->after))
             continue;
         cake_row_t row;
-        err = read_row(statement, &row);
-        row.is_tombstone = is_tombstone;
-        if (err == 0 && range->after.len > 0 && cake__slice_equal(row.key, range->after))
+        err = cake__sqlite_read_row(verifier, keyspace, statement, !range->keys_only, &row);
+        if (row.is_tombstone && skip_key == NULL)
             continue;
-        row.value = column_bytes(statement, 5);
-        if (err == 0 && sqlite3_errcode(reader->db) == SQLITE_NOMEM)
-            err = CAKE_ENOMEM;
         if (err == 0)
             err = fn(arg, &row);
-        if (!is_tombstone && ++count == range->limit)
+        if (!row.is_tombstone && ++count == range->limit)
             break;
         if (err == 0 && skip_key != NULL && skip_key->len > 0)
             err = seek(statement, *skip_key);
@@ -354,7 +369,7 @@ int cake__sqlite_scan(cake_storage_t *storage, cake_slice_t keyspace, const cake
     sqlite3_bind_int64(statement, 1, number);
     (void)cake__sqlite_bind(statement, 2, from_after ? range->after : range->prefix);
     (void)cake__sqlite_bind(statement, 3, end_of_prefix(range->prefix, bound));
-    err = scan_rows(reader, statement, range, fn, arg, &code);
+    err = scan_rows(&lane->storage->verifier, keyspace, statement, range, fn, arg, &code);
     err = finish(lane, reader, statement, code, err);
     cake__sqlite_reader_give(lane, reader);
     return err;
@@ -385,8 +400,7 @@ int cake__sqlite_metadata(cake_storage_t *storage, cake_slice_t keyspace, cake_r
     err = choose_metadata(reader, number, &statement);
     while (err == 0 && (code = sqlite3_step(statement)) == SQLITE_ROW) {
         cake_row_t row;
-        err = read_row(statement, &row);
-        row.is_tombstone = sqlite3_column_int(statement, 5) != 0;
+        err = cake__sqlite_read_row(&lane->storage->verifier, keyspace, statement, false, &row);
         if (err == 0)
             err = fn(arg, &row);
     }
@@ -405,14 +419,19 @@ int cake__sqlite_metas(cake_storage_t *storage, unsigned number, cake_slice_t pr
     cake__sqlite_lane_t *lane = &sqlite->lanes[number];
     if (cake__space_is_asked(prefix))
         return cake__sqlite_report_space(lane, fn, arg);
+    if (cake__verifier_accept(&sqlite->verifier, prefix))
+        return 0;
     int code = SQLITE_OK, err = cake__sqlite_reader_take(lane, &reader);
     if (err != 0)
         return err;
     sqlite3_stmt *statement = reader->statements[CAKE__READ_METAS];
     (void)cake__sqlite_bind(statement, 1, prefix);
     (void)cake__sqlite_bind(statement, 2, end_of_prefix(prefix, bound));
-    while (err == 0 && (code = sqlite3_step(statement)) == SQLITE_ROW)
-        err = fn(arg, column_bytes(statement, 0), column_bytes(statement, 1));
+    while (err == 0 && (code = sqlite3_step(statement)) == SQLITE_ROW) {
+        err = cake__sqlite_verify_meta(&sqlite->verifier, statement);
+        if (err == 0)
+            err = fn(arg, column_bytes(statement, 0), column_bytes(statement, 1));
+    }
     err = finish(lane, reader, statement, code, err);
     cake__sqlite_reader_give(lane, reader);
     return err;

@@ -282,6 +282,8 @@ static int fill_new(sqlite3 *db, const char *path, unsigned lane, unsigned lanes
         err = cake__sqlite_exec(db, about, log);
     if (err == 0)
         err = cake__sqlite_count_add_column(db, way);
+    if (err == 0)
+        err = cake__sqlite_add_checksums(db, log);
     return err != 0 ? err : cake__sqlite_exec(db, "PRAGMA journal_mode = WAL", log);
 }
 
@@ -340,6 +342,7 @@ int cake__sqlite_connect(const char *path, const cake__sqlite_way_t *way, sqlite
     sqlite3_extended_result_codes(*db, 1);
     sqlite3_busy_timeout(*db, CAKE__SQLITE_BUSY_MS);
     (void)sqlite3_db_config(*db, SQLITE_DBCONFIG_DEFENSIVE, 1, NULL);
+    (void)sqlite3_db_config(*db, SQLITE_DBCONFIG_ENABLE_TRIGGER, 0, NULL); /* checksums.c gives the reason. */
     return cake__sqlite_exec(
         *db, "PRAGMA cell_size_check = ON; PRAGMA temp_store = MEMORY; PRAGMA trusted_schema = OFF", log);
 }

@@ -50,6 +50,9 @@ static int sqlite_check(cake_storage_t *storage, char *report, size_t size)
         err = check_one(lane, reader->db, "PRAGMA integrity_check(1)", report, size);
         for (size_t j = 0; j < CAKE_COUNT_OF(own_checks) && err == 0; j++)
             err = check_one(lane, reader->db, own_checks[j], report, size);
+        if (err == 0 && (err = cake__sqlite_verify_checksums(reader->db, &sqlite->verifier)) == CAKE_ECORRUPT &&
+            size > 0)
+            snprintf(report, size, "%s: %s", lane->path, CAKE__CHECKSUM_MISMATCH);
         cake__sqlite_reader_give(lane, reader);
         if (err != 0)
             return err;
@@ -64,8 +67,8 @@ static int lane_path(const char *dir, unsigned lane, char out[CAKE__PATH_MAX])
     return cake__path_join(out, dir, name);
 }
 
-/* Marks the copy as one. It needs no sync: nobody uses it yet, and publishing syncs it. */
-static int mark_copy(const char *path, const cake__sqlite_way_t *of_original)
+/* Verifies the copy, and marks it as one. It needs no sync: nobody uses it yet, and publishing syncs it. */
+static int mark_copy(const char *path, const cake__sqlite_way_t *of_original, cake__verifier_t *verifier)
 {
     static const char mark[] = "PRAGMA synchronous = OFF; PRAGMA journal_mode = MEMORY;"
                                "UPDATE metas SET value = CAST('" CAKE_JOINED_IN_COPY "' AS BLOB)"
@@ -75,6 +78,10 @@ static int mark_copy(const char *path, const cake__sqlite_way_t *of_original)
     way.is_fixed = false;
     int err = cake__sqlite_connect(path, &way, &db);
     if (err == 0)
+        err = cake__sqlite_verify_checksums(db, verifier);
+    if (err == 0) /* The trigger removes the checksum of the mark. */
+        err = cake__sqlite_err(db, sqlite3_db_config(db, SQLITE_DBCONFIG_ENABLE_TRIGGER, 1, NULL));
+    if (err == 0)
         err = cake__sqlite_exec(db, mark, way.log);
     sqlite3_close(db);
     return err;
@@ -82,7 +89,8 @@ static int mark_copy(const char *path, const cake__sqlite_way_t *of_original)
 
 /* VACUUM INTO writes one snapshot, without gaps; it does not run inside a transaction, so it gets its own
  * connection. */
-static int copy_lane(const char *from, unsigned lane, const cake__sqlite_way_t *way, const char *dir)
+static int copy_lane(const char *from, unsigned lane, const cake__sqlite_way_t *way, cake__verifier_t *verifier,
+                     const char *dir)
 {
     char path[CAKE__PATH_MAX], draft[CAKE__PATH_MAX];
     sqlite3 *db = NULL;
@@ -99,7 +107,7 @@ static int copy_lane(const char *from, unsigned lane, const cake__sqlite_way_t *
     sqlite3_free(sql);
     sqlite3_close(db);
     if (err == 0)
-        err = mark_copy(draft, way);
+        err = mark_copy(draft, way, verifier);
     return err != 0 ? err : cake__file_publish(dir, draft, path, way->log);
 }
 
@@ -112,7 +120,7 @@ static int sqlite_backup(cake_storage_t *storage, const char *dir)
     if (err != 0)
         return err;
     for (unsigned i = 0; i < sqlite->lane_count && err == 0; i++)
-        err = copy_lane(sqlite->lanes[i].path, i, &way, copy.draft);
+        err = copy_lane(sqlite->lanes[i].path, i, &way, &sqlite->verifier, copy.draft);
     return cake__copy_end(&copy, err, &sqlite->log);
 }
 
@@ -255,7 +263,11 @@ static int start_lane(cake__sqlite_t *sqlite, unsigned number, bool shrinks)
     const cake__sqlite_way_t way = cake__sqlite_way(sqlite);
     int err = cake__sqlite_migrate(lane->db, lane->path, &way);
     if (err == 0)
+        err = cake__sqlite_add_checksums(lane->db, way.log);
+    if (err == 0)
         err = cake__sqlite_writer_open(lane);
+    if (err == 0 && !sqlite->verifier.is_off)
+        err = cake__sqlite_check_structure(lane);
     /* Another VFS, such as the simulator's, need not allow a further thread. */
     if (err == 0 && shrinks && way.vfs == NULL)
         cake__shrinker_start(&lane->shrinker, &cake__sqlite_shrinker_ops, lane, lane->path, way.log);
@@ -286,6 +298,7 @@ static int open_lanes(const char *dir, const cake__sqlite_settings_t *settings, 
         sqlite->log = *options->log;
     snprintf(sqlite->dir, sizeof sqlite->dir, "%s", dir);
     cake__names_init(&sqlite->names, &sqlite->alloc);
+    sqlite->verifier = (cake__verifier_t){options->omits_checksums, sqlite->dir, &sqlite->log, NULL};
     for (unsigned i = 0; i < lanes; i++) {
         sqlite->lanes[i].storage = sqlite;
         sqlite->lanes[i].number = i;
@@ -393,7 +406,7 @@ static int copy_other_lane(const char *from, unsigned lane, const char *draft, c
     err = open_existing(path, lane, lanes, &way, &db);
     sqlite3_close(db);
     if (err == 0)
-        err = copy_lane(path, lane, &way, draft);
+        err = copy_lane(path, lane, &way, &(cake__verifier_t){.dir = from, .log = log}, draft);
     return err == 0 && way.is_fixed && cake__path_exists(wal) ? CAKE_EBUSY : err;
 }
 

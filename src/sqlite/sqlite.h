@@ -6,7 +6,7 @@
  *   schema.c   making, recognising and migrating a file     write.c   a lane's writer: one transaction per batch
  *   log.c      commits in one write, room for the files     read.c    pooled connections for readers
  *   sqlite.c   opening and closing the storage, check, backup
- *   damage.c   detecting lost commits and missing pages
+ *   damage.c   detecting lost commits and missing pages     checksums.c   detecting changed bytes
  *   shrink.c   returning unused space to the file system    holes.c   the same for files without auto-vacuum
  *
  * Threads: a writer belongs to the thread that holds the lock of the lane's shrinker. A reader connection is taken from
@@ -23,6 +23,7 @@
 #include "disk/names.h"
 #include "disk/reserve.h"
 #include "disk/shrinker.h"
+#include "storage/checksum.h"
 #include "storage/space.h"
 #include "storage/storage.h"
 
@@ -44,7 +45,6 @@ typedef enum cake__read_statement {
     CAKE__READ_BEGIN,
     CAKE__READ_END,
     CAKE__READ_KEYSPACE,
-    CAKE__READ_GET,
     CAKE__READ_BY_KEY,
     CAKE__READ_BY_ID,
     CAKE__READ_SCAN,
@@ -177,6 +177,7 @@ typedef struct cake__sqlite {
     cake__dir_lock_t lock;
     unsigned lane_count;
     cake__names_t names;
+    cake__verifier_t verifier;
     char dir[1024];
     cake__sqlite_lane_t lanes[];
 } cake__sqlite_t;
@@ -306,7 +307,30 @@ void cake__sqlite_count_save(cake__sqlite_lane_t *lane);     /* Call this after 
 void cake__sqlite_count_close(cake__sqlite_lane_t *lane);
 void cake__sqlite_count_remove(const char *database); /* Call this before creating a database at that path. */
 
+/* ---- checksums.c ------------------------------------------------------------------------------------------------- */
+
+#define CAKE__SQLITE_CHECKSUM "checksum_high, checksum_low"
+
+/* Both functions use two parameters or columns. The second one returns false if the row has no checksum. */
+void cake__sqlite_bind_checksum(sqlite3_stmt *statement, int at, uint64_t checksum);
+bool cake__sqlite_read_checksum(sqlite3_stmt *statement, int at, uint64_t *out);
+int cake__sqlite_has_checksums(sqlite3 *db, bool *out);
+int cake__sqlite_add_checksums(sqlite3 *db, const cake_log_t *log);
+/* Returns CAKE_ECORRUPT if a meta is damaged, or if an index would hide a row. The function reads no document's value. */
+int cake__sqlite_check_structure(cake__sqlite_lane_t *lane);
+/* Reads all rows and metas. The file may be of an older version. */
+int cake__sqlite_verify_checksums(sqlite3 *db, cake__verifier_t *verifier);
+
 /* ---- read.c ------------------------------------------------------------------------------------------------------ */
+
+/* A query for rows selects these columns, the value or a substitute that is NULL for a tombstone, and the checksum. */
+#define CAKE__SQLITE_ROW_COLUMNS "key, hlc, actor, seq, id"
+
+/* Reads and verifies the current row of such a query. Returns 0, CAKE_ENOMEM or CAKE_ECORRUPT. */
+int cake__sqlite_read_row(cake__verifier_t *verifier, cake_slice_t keyspace, sqlite3_stmt *statement, bool has_value,
+                          cake_row_t *row);
+/* Verifies the current row of a query for the name, the value and the checksum of metas. */
+int cake__sqlite_verify_meta(cake__verifier_t *verifier, sqlite3_stmt *statement);
 void cake__sqlite_readers_init(cake__sqlite_lane_t *lane);
 void cake__sqlite_readers_close(cake__sqlite_lane_t *lane);
 /* Ends the transactions of idle readers, so that the log can start over. */

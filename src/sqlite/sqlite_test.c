@@ -164,16 +164,17 @@ static void opens_a_file_of_version_1(void **state)
     cake__test_dir_remove(&dir);
 }
 
+#define INSERT_DOCUMENT "INSERT INTO documents (keyspace, key, hlc, actor, seq, id, value) VALUES "
+
 /* What a shell may do to a file, and what check() says; NULL: opening refuses it. */
 static const struct {
     const char *sql, *says;
 } damages[] = {
-    {"INSERT INTO documents VALUES (99, x'01', 1, 1, 1, NULL, x'')", "keyspace number 99"},
-    {"INSERT INTO documents VALUES (1, x'', 1, 1, 1, NULL, x'')", "invalid key of 0 bytes"},
-    {"INSERT INTO documents VALUES (1, zeroblob(20), 1, 1, 1, x'01', x'')", "does not match its key"},
-    {"INSERT INTO documents VALUES (1, zeroblob(20), 1, 1, 1, x'00000000000000000000000000000008', x'')",
-     "does not match its key"},
-    {"INSERT INTO metas VALUES (x'', x'')", "a metadata entry has an invalid name"},
+    {INSERT_DOCUMENT "(99, x'01', 1, 1, 1, NULL, x'')", "keyspace number 99"},
+    {INSERT_DOCUMENT "(1, x'', 1, 1, 1, NULL, x'')", "invalid key of 0 bytes"},
+    {INSERT_DOCUMENT "(1, zeroblob(20), 1, 1, 1, x'01', x'')", "does not match its key"},
+    {INSERT_DOCUMENT "(1, zeroblob(20), 1, 1, 1, x'00000000000000000000000000000008', x'')", "does not match its key"},
+    {"INSERT INTO metas (name, value) VALUES (x'', x'')", "a metadata entry has an invalid name"},
     {"INSERT INTO keyspaces (name) VALUES ('')", NULL},
     {"PRAGMA user_version = 0", NULL},
     {"PRAGMA user_version = -5", NULL},
@@ -234,7 +235,8 @@ static void a_shell_may_be_beside(void **state)
     assert_int_equal(sqlite3_exec(db, "COMMIT", 0, 0, 0), 0);
     assert_int_equal(cake__suite_commit_one(&suite, write), 0);
     for (int i = 0; i < 2; i++) { /* another program writes between two writes of ours: ours waits until it is done */
-        assert_int_equal(sqlite3_exec(db, "BEGIN IMMEDIATE; REPLACE INTO metas VALUES (x'01', x'')", 0, 0, 0), 0);
+        assert_int_equal(
+            sqlite3_exec(db, "BEGIN IMMEDIATE; REPLACE INTO metas (name, value) VALUES (x'01', x'')", 0, 0, 0), 0);
         (void)sqlite3_busy_handler(cake__sqlite_of(suite.storage)->lanes[0].db, let_shell_commit, db);
         assert_int_equal(cake__suite_commit_one(&suite, write), 0);
     }

@@ -2,6 +2,7 @@
  * and hlc. Does no file I/O and starts no threads, except in the suite, which is a test tool.
  *
  *   doc.c        documents
+ *   checksum.c   the checksums of rows in files
  *   storage.c    checks and rules that all storages share
  *   memory.c     the storage in memory, on row.c, tree.c, shortcuts.c and id_index.c
  *   skipping.c   scans that skip deleted rows

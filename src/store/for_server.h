@@ -12,4 +12,8 @@ int cake__store_event_counts(cake_store_t *store, cake_store_stats_t *out);
  * Any thread may call this function. */
 uint64_t cake__store_sharded_serial(const cake_store_t *store, const char *keyspace);
 
+/* Returns how many documents have failed their checksum in a read, and are not repaired yet. Any thread may call this
+ * function. */
+uint64_t cake__store_damaged_documents(cake_store_t *store);
+
 #endif

@@ -35,6 +35,7 @@
 #include "store/sending/distributor.h"
 #include "store/sending/origin.h"
 #include "store/sending/receive.h"
+#include "store/verifying/repairs.h"
 #include "store/verifying/verify.h"
 #include "store/watching/watch.h"
 #include "store/wire/pack.h"
@@ -79,6 +80,7 @@ typedef struct {
     cake__wants_t wants;
     cake__servings_t servings;
     cake__watching_t watching;
+    cake__repairs_t repairs;
     cake__ending_t ending;
     cake__retiring_mark_t retiring_mark;
 } house_t;
@@ -105,6 +107,7 @@ static void free_store(cake_store_t *store)
     cake__releases_free(store);
     cake__wipes_free(store);
     cake__dead_ranges_free(store);
+    cake__repairs_free(store);
     cake__buf_free(&store->sending->packed);
     cake__agent_t *agent;
     for (size_t cursor = 0; (agent = cake__map_next(&store->agents, &cursor)) != NULL;)
@@ -199,7 +202,8 @@ static void stop(cake_store_t *store)
     store->state = CAKE__STORE_STOPPING;
     cake_timer_t *timers[] = {&store->peers->pulse_timer, &store->purges->timer,   &store->expiry->timer,
                               &store->wants->timer,       &store->servings->timer, &store->joining->timer,
-                              &store->clearings->timer,   &store->wipes->timer,    &store->leases->timer};
+                              &store->clearings->timer,   &store->wipes->timer,    &store->leases->timer,
+                              &store->repairs->timer};
     for (size_t i = 0; i < CAKE_COUNT_OF(timers); i++)
         env->ops->timer_cancel(env, timers[i]);
     cake__agent_t *agent;
@@ -440,6 +444,7 @@ static void furnish(house_t *house)
     store->wants = &house->wants;
     store->servings = &house->servings;
     store->watching = &house->watching;
+    store->repairs = &house->repairs;
     store->ending = &house->ending;
     store->joining->store = store;
 }
@@ -476,6 +481,7 @@ static cake_store_t *make_store(cake_node_t *node, cake_storage_t *storage, cons
     store->settling->recount = CAKE_DEFERRED_INIT(cake__registry_changed, store);
     cake__lock_init(&store->writing->failure_lock);
     cake__dead_ranges_init(store);
+    cake__repairs_init(store);
     cake__buf_init(&store->sending->packed, store->alloc);
     cake__map_init(&store->documents->keyspaces, store->alloc);
     cake__map_init(&store->servings->by_token, store->alloc);
@@ -577,8 +583,11 @@ int cake_store_open(cake_node_t *node, cake_storage_t *storage, const cake_store
     if (store == NULL)
         return CAKE_ENOMEM;
     err = load_store(store);
-    if (err == 0)
-        err = cake_node_add_extension(node, &extension, store);
+    if (err == 0) {
+        cake__repairs_listen(store, true);
+        if ((err = cake_node_add_extension(node, &extension, store)) != 0)
+            cake__repairs_listen(store, false);
+    }
     if (err != 0) {
         if (err != CAKE_ECLOSED) /* The store does not hold the node, which may be gone. */
             cake__identity_unload(node, CAKE__HOLDER_STORE);

@@ -139,6 +139,7 @@ struct cake_store {
     struct cake__wants *wants;
     struct cake__servings *servings;
     struct cake__watching *watching;
+    struct cake__repairs *repairs;
     struct cake__store_sharding *sharding;
     struct cake__sharded *sharded; /* These are the sharded keyspaces of the plan. Access is atomic. */
     struct cake__retiring_mark *retiring_mark;

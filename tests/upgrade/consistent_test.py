@@ -10,7 +10,8 @@ import shutil
 import sys
 import threading
 
-from upgrade_test import DATACAKE, RELEASED, Node, command, main, replace, wait_for  # isort: skip
+from upgrade_test import (  # isort: skip
+    DATACAKE, RELEASED, Node, command, main, remove_lmdb_checksums, replace, wait_for)
 from data_types_test import DAY_S, assert_same, checked, database, read_key
 from processes import PATIENCE_S
 from support.consistent import GROUP, REDIS, wait_for_voters
@@ -150,6 +151,7 @@ def open_stored_data(cluster, storage):
 
     node.stop()
     assert [path.name for path in (node.dir / "data/wal").glob("lane-*")] == ["lane-000.sqlite"]
+    remove_lmdb_checksums(node)
     node.program = RELEASED
     if has_segment_files:
         assert_same(read_everything(node.start(), marks), expected, "after the downgrade")

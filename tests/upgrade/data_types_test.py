@@ -9,7 +9,8 @@ import subprocess
 import sys
 import threading
 
-from upgrade_test import DATACAKE, RELEASED, Node, command, main, replace, wait_for  # isort: skip
+from upgrade_test import (  # isort: skip
+    DATACAKE, RELEASED, Node, command, main, remove_lmdb_checksums, replace, wait_for)
 from support.redis_client import Client
 
 REDIS = ("--redis", "127.0.0.1:0", "--redis-db", "0=data,level=quorum", "--redis-db", "1=cache", "--redis-db", "2=strong")
@@ -172,6 +173,7 @@ def open_stored_data(cluster, storage):
     assert expected[b"counter:shared"][0] == b"20" and expected[b"hash:shared"][0][b"sum"] == b"12"
     assert expected["/registers/site/sequence"][0] == b"4"
     node.stop()
+    remove_lmdb_checksums(node)
     node.program = RELEASED
     if released_version == "0.2.0":
         node.start(wait=False)

@@ -11,7 +11,8 @@ import sqlite3
 import subprocess
 import sys
 
-from upgrade_test import DATACAKE, ENVIRONMENT, PATIENCE_S, RELEASED, Node, main, wait_for  # isort: skip
+from upgrade_test import (  # isort: skip
+    DATACAKE, ENVIRONMENT, PATIENCE_S, RELEASED, Node, main, remove_lmdb_checksums, wait_for)
 from data_types_test import checked, database, request
 from support.cluster import wait_for_all
 from support.consistent import REDIS
@@ -321,6 +322,7 @@ def open_directory_of_instance(cluster, storage):
     wait_for_all(cluster.nodes)
     cluster.wait_whole()
     one.stop()
+    remove_lmdb_checksums(one)
     run_instance(one, RELEASED, marks[:3], two)
     run_instance(one, DATACAKE, marks, two)
     one.start()

@@ -46,6 +46,18 @@ def read_all(node: Node) -> dict[str, bytes]:
     return {name: node.ask("GET", f"/kv/{urllib.parse.quote(name, safe='')}?values=1").body for name in names}
 
 
+def remove_lmdb_checksums(node: Node) -> None:
+    """Prepares a stopped node for a downgrade as the manual says: today's server runs once with --no-checksums."""
+    if "lmdb" not in node.flags:
+        return
+    program, flags = node.program, node.flags
+    node.program, node.flags = DATACAKE, (*flags, "--no-checksums")
+    node.start(wait=False)
+    wait_for("the removal of the checksums", lambda: node.ask_ready().get("code") != "no_answer")
+    node.stop()
+    node.program, node.flags = program, flags
+
+
 def go_on_with_files(cluster: Cluster, storage: str) -> None:
     for turn, (first, second) in enumerate(ORDERS):
         node = Node(cluster, 1, "--storage", storage, "--lanes", "2")
@@ -54,16 +66,23 @@ def go_on_with_files(cluster: Cluster, storage: str) -> None:
         cluster.nodes = [node]
         node.program = first
         fill(node.start(), "first")
+        if storage == "lmdb" and first == DATACAKE:
+            node.stop()
+            remove_lmdb_checksums(node)
         command(first, "backup", "--data-dir", str(node.dir / "data"), str(node.dir / "copy"))
-        before = copied = read_all(node)
+        before = copied = read_all(node if node.process else node.start())
         for end in (node.stop, node.kill):
             end()
             node.program = second
+            if second == RELEASED:
+                remove_lmdb_checksums(node)
             assert read_all(node.start()) == before, f"{second} after {end.__name__}"
             fill(node, end.__name__)
             before = read_all(node)
             node.stop()
             node.program = first
+            if first == RELEASED:
+                remove_lmdb_checksums(node)
             assert read_all(node.start()) == before, f"{first} again after {end.__name__}"
         assert node.ask("POST", "/verify").json()["missing"] == 0
         node.stop()

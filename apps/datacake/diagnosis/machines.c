@@ -74,6 +74,16 @@ static void check_disk(uint16_t id, const json_t *resources, findings_t *finding
                  id, phrase_bytes(available).text, phrase_bytes(total).text, percent_of(available, total));
 }
 
+static void check_damage(uint16_t id, const json_t *resources, findings_t *findings)
+{
+    const long long count = number_of(resources, "damaged_documents");
+    if (count > 0)
+        findings_add(findings, "damaged_documents", SEVERITY_CRITICAL, node_set_of(id),
+                     "Node %u has found %s with a wrong checksum, and has no intact copy from another replica yet.\n"
+                     "Start the replicas that are down. If the finding remains, run datacake verify on node %u.",
+                     id, phrase_count(count, "document").text, id);
+}
+
 static void check_memory(uint16_t id, const json_t *resources, findings_t *findings)
 {
     const long long used = number_of(resources, "memory_bytes"), limit = number_of(resources, "memory_limit_bytes");
@@ -165,6 +175,7 @@ void check_machines(const survey_t *survey, findings_t *findings)
         if (median != NULL)
             check_clock(node, median, findings);
         check_disk(node->member.node_id, survey_section(node, "resources"), findings);
+        check_damage(node->member.node_id, survey_section(node, "resources"), findings);
         check_memory(node->member.node_id, survey_section(node, "resources"), findings);
         check_files(node, findings);
         for (size_t i = 0; i < sizeof quota_rules / sizeof quota_rules[0]; i++)

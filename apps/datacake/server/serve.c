@@ -58,7 +58,7 @@ static int open_storage(server_t *server, const char *path, unsigned lanes, uint
         return cake_memory_open_with(&memory, &server->storage);
     }
     const cake__backend_options_t backend = {server->storage_name, lanes, !args_has(server->args, "no-shrink"),
-                                             &server->hook};
+                                             args_has(server->args, "no-checksums"), &server->hook};
     return cake__open_backend(backend, path, &server->storage);
 }
 

@@ -6,8 +6,9 @@
  *                                                  (id, hlc u64, actor u64, seq varint)..., context if bounded
  *     ROW      id                          answer  hail, (actor u64, operation)? where there is a row, live or dead;
  *                                                  CAKE_EBUSY while a wipe may have to take it
+ *     VALUES   id...                       answer  hail, (version u64, value u64) for the first ids (values.h)
  *
- * A bound is a context (verify_peers.c). Version 0.4.0 rejects a request that has one.
+ * A bound is a context (verify_peers.c). Version 0.4.0 rejects a request that has one, and version 0.5.0 rejects VALUES.
  *
  * Sets are walked through in pieces, each in a turn of the loop of its own. */
 #include "store/documents/expiry.h"
@@ -16,6 +17,7 @@
 #include "store/reading/read.h"
 #include "store/sharding/shards.h"
 #include "store/store.h"
+#include "store/verifying/values.h"
 #include "store/verifying/verify.h"
 #include "store/wire/wire.h"
 
@@ -199,6 +201,7 @@ typedef struct {
     cake_record_t record;  /* of its row */
     cake__wipe_key_t live; /* its key, unless it is gone */
     uint64_t epoch;        /* of the set, before the row was read */
+    cake__digests_t *digests;
     int err;
     cake__buf_t out;
 } answering_t;
@@ -218,6 +221,7 @@ static void end_answering(void *arg)
     if (answering->shard != NULL)
         cake__shard_unpin(answering->shard);
     cake__buf_free(&answering->out);
+    cake__free(store->alloc, answering->digests);
     cake__free(store->alloc, answering);
 }
 
@@ -321,6 +325,32 @@ static void on_fetched(void *arg)
     end_answering(answering);
 }
 
+static void run_digests(void *arg)
+{
+    answering_t *answering = arg;
+    cake__digests_t *digests = answering->digests;
+    digests->keyspace = answering->keyspace;
+    cake__digests_read(digests);
+    answering->err = digests->err;
+    for (size_t i = 0; i < digests->count; i++) {
+        cake__put_u64(&answering->out, digests->digests[i].version);
+        cake__put_u64(&answering->out, digests->digests[i].value);
+    }
+}
+
+static int read_ids(answering_t *answering, cake__reader_t *reader)
+{
+    const size_t count = cake__min_u64(cake__reader_left(reader) / sizeof(cake_id_t), CAKE__DIGESTS_MAX);
+    if (count == 0)
+        return CAKE_EPARSE;
+    answering->digests = cake__malloc(answering->store->alloc, sizeof *answering->digests);
+    if (answering->digests == NULL)
+        return CAKE_ENOMEM;
+    answering->digests->count = count;
+    memcpy(answering->digests->ids, cake__get_bytes(reader, count * sizeof(cake_id_t)), count * sizeof(cake_id_t));
+    return 0;
+}
+
 /* Only a voter has a complete copy of a shard. */
 static int pin_copy(answering_t *answering)
 {
@@ -336,14 +366,16 @@ static int read_request(answering_t *answering, cake__reader_t *reader)
     cake_slice_t name = cake__get_string(reader, CAKE_KEYSPACE_NAME_MAX);
     uint8_t kind = cake__get_u8(reader);
     answering->bits = cake__get_u8(reader);
-    if (reader->err != 0 || kind > CAKE__COMPARE_ROW || answering->bits > CAKE__COMPARE_BITS)
+    if (reader->err != 0 || kind > CAKE__COMPARE_VALUES || answering->bits > CAKE__COMPARE_BITS)
         return CAKE_EPARSE;
     answering->kind = (cake__compare_kind_t)kind;
     const uint8_t *id = kind == CAKE__COMPARE_ROW ? cake__get_bytes(reader, sizeof answering->id) : NULL;
     if (kind == CAKE__COMPARE_LIST)
         answering->index = cake__get_u32(reader);
-    answering->is_bounded = kind != CAKE__COMPARE_ROW && reader->err == 0 && cake__reader_left(reader) > 0;
+    answering->is_bounded = kind < CAKE__COMPARE_ROW && reader->err == 0 && cake__reader_left(reader) > 0;
     int err = answering->is_bounded ? cake__context_decode(&answering->bound, reader) : 0;
+    if (kind == CAKE__COMPARE_VALUES)
+        err = read_ids(answering, reader);
     if (err == 0 && (!cake__reader_done(reader) || answering->bound.reference != 0))
         err = CAKE_EPARSE;
     if (err == 0 && id != NULL)
@@ -378,6 +410,9 @@ void cake__handle_compare(cake_rpc_call_t *call, void *arg)
     cake__put_hail(store, &answering->out);
     if (answering->err != 0) {
         end_answering(answering);
+    } else if (answering->kind == CAKE__COMPARE_VALUES) {
+        answering->work = (cake_work_t){.run = run_digests, .done = end_answering, .arg = answering};
+        cake__store_read(store, cake__slice_str(answering->keyspace->name), &answering->work);
     } else if (answering->kind != CAKE__COMPARE_ROW) {
         on_step(answering);
     } else {

@@ -14,6 +14,7 @@
 #include "store/syncing/wait.h"
 #include "store/sharding/shards.h"
 #include "store/store.h"
+#include "store/verifying/values.h"
 
 #define SUSPECTS_MAX    65536u /* of one keyspace, after screening; more are found by the next call */
 #define SENT_TIMEOUT_MS 5000u
@@ -118,6 +119,24 @@ static int in_lane(cake__held_t *keyspace, void (*run)(void *arg), void (*done)(
     return cake__run_and_wait(keyspace->store->env, begin_visit, &visit, &visit.gate);
 }
 
+static void nothing_more(void *arg)
+{
+    (void)arg;
+}
+
+int cake__verify_run_in_lane(cake__held_t *keyspace, void (*read)(void *arg), void *arg)
+{
+    return in_lane(keyspace, read, nothing_more, arg);
+}
+
+int cake__verify_run_read(cake__held_t *keyspace, void (*read)(void *arg), void *arg)
+{
+    if (!keyspace->store->reads_anywhere || keyspace->store->is_inline)
+        return cake__verify_run_in_lane(keyspace, read, arg);
+    read(arg);
+    return 0;
+}
+
 /* ---- all rows of the storage --------------------------------------------------------------------------------------*/
 
 typedef struct {
@@ -154,23 +173,6 @@ static void read_rows(void *arg)
     sweep->err = sweep->err != 0 ? sweep->err : err;
 }
 
-static void nothing_more(void *arg)
-{
-    (void)arg;
-}
-
-static bool is_same(const cake_record_t *a, const cake_record_t *b)
-{
-    return a->hlc == b->hlc && cake__dot_equal(a->dot, b->dot) && a->is_tombstone == b->is_tombstone;
-}
-
-/* A row stays as it is when its deadline comes, or its keyspace is dropped (expiry.h, clearing.h). */
-static void follow(const cake__held_t *keyspace, bool has_deadline, const cake_record_t *record, cake_record_t *row)
-{
-    if (has_deadline || cake__version_hlc(row) < __atomic_load_n(&keyspace->cleared_below, __ATOMIC_ACQUIRE))
-        row->is_tombstone = record->is_tombstone;
-}
-
 static int suspect(sweep_t *sweep, const cake_id_t *id)
 {
     if (sweep->screened >= SUSPECTS_MAX)
@@ -196,8 +198,8 @@ static int hold_rows_against_set(void *arg)
         cake_record_t record;
         bool has_record = cake_orswot_get(sweep->keyspace->set, &row->id, &record);
         if (has_record)
-            follow(sweep->keyspace, false, &record, row);
-        if (!has_record || !is_same(row, &record))
+            cake__follow_record(sweep->keyspace, false, &record, row);
+        if (!has_record || !cake__is_same_record(row, &record))
             err = suspect(sweep, &row->id);
     }
     return err;
@@ -272,11 +274,7 @@ static int hold_set_against_rows(sweep_t *sweep, cake_verify_report_t *report)
 static int find_suspects(sweep_t *sweep, cake_verify_report_t *report)
 {
     cake_store_t *store = sweep->keyspace->store;
-    int err = 0;
-    if (store->reads_anywhere && !store->is_inline)
-        read_rows(sweep);
-    else
-        err = in_lane(sweep->keyspace, read_rows, nothing_more, sweep);
+    int err = cake__verify_run_read(sweep->keyspace, read_rows, sweep);
     err = err != 0 ? err : sweep->err;
     if (err == 0 && sweep->count > 1)
         cake__sort(sweep->rows, sweep->count, sizeof *sweep->rows, cake__by_id);
@@ -294,6 +292,7 @@ typedef struct {
     cake_id_t id;
     cake_record_t row, record;
     bool has_row, has_record;
+    bool is_damaged;   /* The row exists, but cannot be read. has_row is false then. */
     bool has_deadline; /* the row */
     bool is_gone;      /* the row, whatever the time is */
     bool has_wipes;    /* the keyspace */
@@ -322,6 +321,8 @@ static void look_at_row(void *arg)
     look_t *look = arg;
     cake_storage_t *storage = look->keyspace->store->storage;
     look->err = storage->ops->fetch(storage, cake__slice_str(look->keyspace->name), &look->id, 1, on_looked, look);
+    look->is_damaged = look->err == CAKE_ECORRUPT;
+    look->err = look->is_damaged ? 0 : look->err;
 }
 
 /* Unlike a deadline, a sweep leaves no row as it is. */
@@ -338,7 +339,7 @@ static void look_at_record(void *arg)
     look->epoch = cake__orswot_epoch(look->keyspace->set);
     look->has_record = cake_orswot_get(look->keyspace->set, &look->id, &look->record);
     if (look->has_record)
-        follow(look->keyspace, look->has_deadline && !has_outlived_sweep(look), &look->record, &look->row);
+        cake__follow_record(look->keyspace, look->has_deadline && !has_outlived_sweep(look), &look->record, &look->row);
 }
 
 /* Writes or erases one row, unless its record in the set has changed since it was looked at. */
@@ -357,7 +358,8 @@ static int stage_mend(cake__task_t *task, cake__set_change_t *change)
     mend_t *mend = CAKE_CONTAINER_OF(task, mend_t, task);
     cake_record_t record;
     bool has_record = cake__change_find(change, &mend->look->id, &record, NULL);
-    bool is_as_seen = has_record == mend->look->has_record && (!has_record || is_same(&record, &mend->look->record));
+    bool is_as_seen =
+        has_record == mend->look->has_record && (!has_record || cake__is_same_record(&record, &mend->look->record));
     if (mend->gives_up)
         return is_as_seen ? cake__change_give_up(change, &mend->look->id) : 0;
     if (is_as_seen && has_record && !record.is_tombstone &&
@@ -442,96 +444,7 @@ static bool is_unswept(const look_t *look, const cake__value_t *value)
            !cake__is_over(look->keyspace->store, cake__value_expires_ms(value));
 }
 
-static bool is_row_of(const cake__held_t *keyspace, cake__compared_row_t *row, const cake_record_t *record)
-{
-    follow(keyspace, row->value.expires, record, &row->record);
-    return is_same(&row->record, record);
-}
-
-int cake__verify_fetch(cake__verifying_t *verifying, const cake_record_t *record, cake__compare_answer_t *answer,
-                       cake__compared_row_t *out)
-{
-    cake__buf_t request;
-    int found = CAKE_ENOTFOUND;
-    cake__buf_init(&request, verifying->store->alloc);
-    cake__compare_put_head(&request, verifying->keyspace->name, CAKE__COMPARE_ROW, 0);
-    cake__put_bytes(&request, record->id.bytes, sizeof record->id.bytes);
-    for (size_t i = 0; found != 0 && i < verifying->peer_count; i++) {
-        if (cake__compare_ask(verifying->store, verifying->peers[i], &request, answer) != 0)
-            continue;
-        if (cake__compare_get_row(answer, out) && is_row_of(verifying->keyspace, out, record))
-            found = 0;
-        else
-            cake__compare_end(answer);
-    }
-    cake__buf_free(&request);
-    return found;
-}
-
-typedef struct {
-    cake__verifying_t *verifying;
-    cake_id_t id;
-    cake__compared_row_t *out;
-    bool is_found;
-    int err;
-} own_t;
-
-static int on_own(void *arg, const cake_row_t *row)
-{
-    own_t *own = arg;
-    cake__buf_t *buf = &own->verifying->own;
-    own->is_found = true;
-    own->out->record = cake__row_record(row);
-    cake__put_bytes(buf, row->key.data, row->key.len);
-    cake__put_bytes(buf, row->value.data, row->value.len);
-    own->out->value = cake__row_value(row);
-    return buf->err;
-}
-
-static void read_own(void *arg)
-{
-    own_t *own = arg;
-    cake_storage_t *storage = own->verifying->store->storage;
-    own->err = storage->ops->fetch(storage, cake__slice_str(own->verifying->keyspace->name), &own->id, 1, on_own, own);
-}
-
-int cake__verify_read(cake__verifying_t *verifying, const cake_record_t *record, cake__compared_row_t *out)
-{
-    own_t own = {.verifying = verifying, .id = record->id, .out = out};
-    cake__buf_clear(&verifying->own);
-    int err = in_lane(verifying->keyspace, read_own, nothing_more, &own);
-    if (err != 0 || own.err != 0)
-        return err != 0 ? err : own.err;
-    if (!own.is_found || !is_row_of(verifying->keyspace, out, record))
-        return CAKE_ENOTFOUND;
-    out->value.key.data = verifying->own.data;
-    out->value.value.data = verifying->own.data + out->value.key.len;
-    return 0;
-}
-
-/* Whether each replica says that it has not got this write, nor a later one. */
-static bool is_nowhere(cake__verifying_t *verifying, const cake_record_t *record)
-{
-    cake__buf_t request;
-    bool is_nowhere =
-        cake__run_on_loop(verifying->store->env, cake__verify_note_absent, verifying) == 0 && verifying->has_all;
-    cake__buf_init(&request, verifying->store->alloc);
-    cake__compare_put_head(&request, verifying->keyspace->name, CAKE__COMPARE_ROW, 0);
-    cake__put_bytes(&request, record->id.bytes, sizeof record->id.bytes);
-    for (size_t i = 0; is_nowhere && i < verifying->peer_count; i++) {
-        cake__compare_answer_t answer;
-        cake__compared_row_t row;
-        int err = cake__compare_ask(verifying->store, verifying->peers[i], &request, &answer);
-        bool has_row = err == 0 && cake__reader_left(&answer.reader) > 0;
-        is_nowhere = err == CAKE_ENOTFOUND || (err == 0 && !has_row) ||
-                     (has_row && cake__compare_get_row(&answer, &row) && cake__beats(record, &row.record));
-        cake__compare_end(&answer);
-    }
-    cake__buf_free(&request);
-    return is_nowhere;
-}
-
-static bool heal(cake__verifying_t *verifying, const look_t *look)
+static bool heal(cake__verifying_t *verifying, look_t *look, bool may_give_up)
 {
     cake__compare_answer_t answer;
     cake__compared_row_t row;
@@ -539,9 +452,11 @@ static bool heal(cake__verifying_t *verifying, const look_t *look)
     if (verifying->options.only_report)
         return false;
     if (!look->has_record)
-        return mend_row(look, &none) == 0;
+        return may_give_up && mend_row(look, &none) == 0;
     if (cake__verify_fetch(verifying, &look->record, &answer, &row) == 0) {
         int err = is_unswept(look, &row.value) ? mend_tombstone(look, row.value.key) : mend_row(look, &row.value);
+        look->key_len = cake__min_u64(row.value.key.len, sizeof look->key);
+        memcpy(look->key, row.value.key.data, look->key_len);
         cake__compare_end(&answer);
         return err == 0;
     }
@@ -551,27 +466,32 @@ static bool heal(cake__verifying_t *verifying, const look_t *look)
         return mend_tombstone(look, key) == 0;
     /* The others would ask for it for ever. What they have of the document before that write is found next. */
     mend_t giving_up = {.look = look, .gives_up = true};
-    if (!look->has_row && is_nowhere(verifying, &look->record))
+    if (may_give_up && !look->has_row && cake__verify_is_nowhere(verifying, &look->record))
         (void)run_mend(&giving_up);
     return false;
 }
 
 static bool is_sound(const look_t *look)
 {
-    return look->has_row == look->has_record && (!look->has_row || is_same(&look->row, &look->record));
+    return !look->is_damaged && look->has_row == look->has_record &&
+           (!look->has_row || cake__is_same_record(&look->row, &look->record));
 }
 
-static int look_at_suspect(cake__verifying_t *verifying, const cake_id_t *id)
+int cake__verify_document(cake__verifying_t *verifying, const cake_id_t *id, uint16_t source)
 {
     look_t look = {.keyspace = verifying->keyspace, .id = *id};
     int err = in_lane(verifying->keyspace, look_at_row, look_at_record, &look);
     err = err != 0 ? err : look.err;
-    if (err != 0 || is_sound(&look))
+    if (err != 0 || (source == 0 && is_sound(&look)))
         return err;
-    cake_damage_kind_t kind = !look.has_row      ? CAKE_DAMAGE_MISSING
-                              : !look.has_record ? CAKE_DAMAGE_STRANGE
-                                                 : CAKE_DAMAGE_WRONG;
-    cake__verify_tell(verifying, kind, 0, id, cake__slice(look.key, look.key_len), heal(verifying, &look));
+    cake_damage_kind_t kind = !look.has_row && !look.is_damaged ? CAKE_DAMAGE_MISSING
+                              : !look.has_record                ? CAKE_DAMAGE_STRANGE
+                                                                : CAKE_DAMAGE_WRONG;
+    cake__verifying_t one_source = {verifying->store, verifying->options, .keyspace = verifying->keyspace,
+                                    .peers = {source}, .peer_count = 1};
+    const bool is_healed = source == 0 ? heal(verifying, &look, true) : heal(&one_source, &look, false);
+    verifying->has_damaged_rows |= look.is_damaged && !is_healed;
+    cake__verify_tell(verifying, kind, 0, id, cake__slice(look.key, look.key_len), is_healed);
     return 0;
 }
 
@@ -627,9 +547,11 @@ static int verify_storage(cake__verifying_t *verifying)
     sweep.records = cake__malloc(sweep.alloc, ROWS_AT_ONCE * sizeof *sweep.records);
     int err = sweep.records == NULL ? CAKE_ENOMEM : find_suspects(&sweep, verifying->report);
     cake__free(sweep.alloc, sweep.records);
-    cake__free(sweep.alloc, sweep.rows);
     for (size_t i = 0; err == 0 && i < sweep.suspect_count; i++)
-        err = look_at_suspect(verifying, &sweep.suspects[i]);
+        err = cake__verify_document(verifying, &sweep.suspects[i], 0);
+    if (err == 0)
+        err = cake__verify_values(verifying, sweep.rows, sweep.count);
+    cake__free(sweep.alloc, sweep.rows);
     verifying->report->not_compared += sweep.screened >= SUSPECTS_MAX;
     if (sweep.screened >= SUSPECTS_MAX)
         cake__log(verifying->store->log, CAKE_LOG_WARN,
@@ -642,13 +564,13 @@ static int verify_storage(cake__verifying_t *verifying)
 /* ---- the files of the storage -------------------------------------------------------------------------------------*/
 
 /* This reads all files, and so runs on the caller's thread. A storage that allows reads in its lanes only is not
- * checked. */
+ * checked. Neither is one with damaged rows, which have been reported, and which the check would find again. */
 static int check_files(const cake__verifying_t *verifying)
 {
     cake_store_t *store = verifying->store;
     cake_storage_t *storage = store->storage;
     char why[256] = "";
-    if (storage->ops->check == NULL || !store->reads_anywhere || store->is_inline)
+    if (storage->ops->check == NULL || !store->reads_anywhere || store->is_inline || verifying->has_damaged_rows)
         return 0;
     int err = storage->ops->check(storage, why, sizeof why);
     if (err != CAKE_ECORRUPT)
@@ -736,6 +658,43 @@ static int verify_sharded(cake__verifying_t *verifying, cake__sharded_t *keyspac
     return err;
 }
 
+typedef struct {
+    cake__verifying_t verifying;
+    const char *keyspace;
+} repair_t;
+
+/* CAKE_ENOTFOUND: the copy is gone. CAKE_EBUSY: it is that of a shard, and not a voter's. */
+static int begin_repair(void *arg)
+{
+    repair_t *repair = arg;
+    cake__verifying_t *verifying = &repair->verifying;
+    cake__held_t *keyspace = cake__keyspace_get(verifying->store, cake__slice_str(repair->keyspace));
+    if (cake__store_is_stopping(verifying->store) || keyspace == NULL)
+        return keyspace == NULL ? CAKE_ENOTFOUND : CAKE_ECLOSED;
+    verifying->keyspace = keyspace;
+    if (!keyspace->is_unlisted)
+        return choose_peers(verifying);
+    if (keyspace->shard == NULL || !cake__shard_pin(keyspace->shard))
+        return keyspace->shard != NULL && cake__shard_receives(keyspace->shard) ? CAKE_EBUSY : CAKE_ENOTFOUND;
+    verifying->shard = keyspace->shard;
+    return begin_shard(verifying);
+}
+
+int cake__verify_repair(cake_store_t *store, const char *keyspace, const cake_id_t *id)
+{
+    repair_t repair = {{.store = store}, keyspace};
+    int err = cake__run_on_loop(store->env, begin_repair, &repair);
+    if (err != 0)
+        return err == CAKE_ENOTFOUND ? 0 : err;
+    look_t look = {.keyspace = repair.verifying.keyspace, .id = *id};
+    err = in_lane(look.keyspace, look_at_row, look_at_record, &look);
+    if (err == 0 && (err = look.err) == 0 && look.is_damaged && !heal(&repair.verifying, &look, false))
+        err = CAKE_ECORRUPT;
+    if (repair.verifying.shard != NULL)
+        cake__shard_unpin(repair.verifying.shard);
+    return err;
+}
+
 static int verify(cake_store_t *store, const cake_verify_options_t *options, cake_verify_report_t *report)
 {
     cake__verifying_t verifying = {.store = store, .report = report};
@@ -753,7 +712,6 @@ static int verify(cake_store_t *store, const cake_verify_options_t *options, cak
     if (err != 0)
         return err;
     report->replicas = verifying.peer_count;
-    err = check_files(&verifying);
     for (size_t i = 0; err == 0 && i < beginning.count; i++) {
         verifying.keyspace = beginning.keyspaces[i];
         report->keyspaces++;
@@ -763,6 +721,10 @@ static int verify(cake_store_t *store, const cake_verify_options_t *options, cak
          keyspace = keyspace->next) {
         report->keyspaces++;
         err = verify_sharded(&verifying, keyspace);
+    }
+    if (err == 0 || err == CAKE_ECORRUPT) {
+        const int checked = check_files(&verifying);
+        err = err != 0 ? err : checked;
     }
     if (err == 0 && report->healed > 0)
         err = cake__wait_sent(store, SENT_TIMEOUT_MS) == CAKE_ECLOSED ? CAKE_ECLOSED : 0; /* the others see it, too */

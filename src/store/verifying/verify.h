@@ -1,6 +1,9 @@
 /* verify.h: looking for damage, and mending it from a replica.
  *
  *   verify.c         the call: one keyspace after the other; this node's storage against its set
+ *   copies.c         finding the row of a record
+ *   values.c         the values of the rows, against their checksums and against the replicas
+ *   repairs.c        the repair of a row whose checksum has failed in any read
  *   verify_peers.c   this node's set against that of each replica, by ranges
  *   differences.c    the documents that differ there
  *   compare.c        what other nodes are asked for that, and how they answer
@@ -19,7 +22,12 @@
 #define CAKE__COMPARE_BITS     12u
 #define CAKE__COMPARE_RECORDS  65536u /* of one range */
 
-typedef enum cake__compare_kind { CAKE__COMPARE_SUMS, CAKE__COMPARE_LIST, CAKE__COMPARE_ROW } cake__compare_kind_t;
+typedef enum cake__compare_kind {
+    CAKE__COMPARE_SUMS,
+    CAKE__COMPARE_LIST,
+    CAKE__COMPARE_ROW,
+    CAKE__COMPARE_VALUES
+} cake__compare_kind_t;
 
 /* A call of verify. The store outlives it, as every call of the application (cake__store_enter). */
 typedef struct cake__verifying {
@@ -29,11 +37,13 @@ typedef struct cake__verifying {
     cake__held_t *keyspace;                 /* the one that is looked at; keyspaces live as long as the store */
     uint16_t peers[CAKE__VERIFY_PEERS_MAX]; /* live replicas of the keyspace */
     size_t peer_count;
-    struct cake__store_shard *shard; /* The keyspace is this pinned shard, unless it is NULL. */
-    uint64_t epoch;                  /* The peers of a shard were chosen in this epoch. */
-    bool has_all;                    /* no replica was left out so far (cake__verify_note_absent) */
-    bool has_forgotten;              /* a former one is, and may come back */
-    cake__buf_t own;                 /* key and value of a row of this node */
+    int values_errs[CAKE__VERIFY_PEERS_MAX]; /* This error has ended the comparison of the values with that peer. */
+    bool has_damaged_rows;                   /* A row has failed its checksum, and was not repaired. */
+    struct cake__store_shard *shard;         /* The keyspace is this pinned shard, unless it is NULL. */
+    uint64_t epoch;                          /* The peers of a shard were chosen in this epoch. */
+    bool has_all;                            /* no replica was left out so far (cake__verify_note_absent) */
+    bool has_forgotten;                      /* a former one is, and may come back */
+    cake__buf_t own;                         /* key and value of a row of this node */
     /* The last copy that was written again in this keyspace, and what it had to be above. They have old stamps, and the
      * stamps of an actor rise with its seqs: so they get actors of their own. 0: none yet. */
     cake_dot_t renewed;
@@ -63,6 +73,24 @@ void cake__verify_tell(cake__verifying_t *verifying, cake_damage_kind_t kind, ui
                        cake_slice_t key, bool is_healed);
 /* Brings has_all and has_forgotten up to date: a replica may come, and go again, during the call. On the loop. */
 int cake__verify_note_absent(void *verifying);
+/* Runs a read of the backend between two batches of the keyspace's lane, and waits for it. */
+int cake__verify_run_in_lane(cake__held_t *keyspace, void (*read)(void *arg), void *arg);
+/* Works likewise, but reads on this thread if the backend allows that. */
+int cake__verify_run_read(cake__held_t *keyspace, void (*read)(void *arg), void *arg);
+/* Reports and repairs the row of a document, unless it is intact. If `source` is not 0, the value is known to be wrong,
+ * and that replica has the right one. */
+int cake__verify_document(cake__verifying_t *verifying, const cake_id_t *id, uint16_t source);
+/* Repairs a row outside a verification, and never gives a document up. Returns 0 if the row is now intact or gone. */
+int cake__verify_repair(cake_store_t *store, const char *keyspace, const cake_id_t *id);
+
+/* ---- copies.c ---------------------------------------------------------------------------------------------------- */
+bool cake__is_same_record(const cake_record_t *a, const cake_record_t *b);
+/* A row stays as it is when its deadline comes, or its keyspace is dropped (expiry.h, clearing.h). This function makes
+ * the row a tombstone if its record has become one in that way. */
+void cake__follow_record(const cake__held_t *keyspace, bool has_deadline, const cake_record_t *record,
+                         cake_record_t *row);
+/* Returns whether each replica says that it has neither this write nor a later one. */
+bool cake__verify_is_nowhere(cake__verifying_t *verifying, const cake_record_t *record);
 /* Fetches the row of this record from a replica that has exactly this record. *out borrows from *answer, which has to
  * be ended (cake__compare_end). CAKE_ENOTFOUND: no replica has it. */
 int cake__verify_fetch(cake__verifying_t *verifying, const cake_record_t *record, cake__compare_answer_t *answer,

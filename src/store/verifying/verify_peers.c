@@ -459,6 +459,8 @@ int cake__verify_peers(cake__verifying_t *verifying)
             err = 0; /* A watch or a deletion has left an empty keyspace in the memory of this node only. */
         if (err == CAKE_ECLOSED || err == CAKE_ENOMEM)
             return err;
+        err = err != 0 ? err : verifying->values_errs[i];
+        verifying->values_errs[i] = 0;
         verifying->report->not_compared += err != 0;
         if (err != 0)
             cake__log(verifying->store->log, CAKE_LOG_WARN,

@@ -2,7 +2,8 @@
 #include "store/documents/keyspace.h"
 #include "store/verifying/damage_test.h"
 
-#define TO_HEAL 3 /* fetches at a replica: of the drop, for the order, and of the row that is written again */
+#define TO_HEAL                                                                                                        \
+    4 /* fetches at a replica: of the values, of the drop, for the order, and of the row that is written again */
 
 /* ---- what is found ------------------------------------------------------------------------------------------------*/
 
@@ -554,7 +555,7 @@ static void a_document_that_is_ending_is_no_damage_though_a_replica_fails(void *
         cake_verify_report_t report = verify(&cluster, 1, false, &found);
         assert_int_equal(report.ranges_different, 1);
         assert_int_equal(report.different, 0);
-        assert_int_equal(report.not_compared, id == 3); /* now nobody says what is different */
+        assert_int_equal(report.not_compared, id - 1); /* A failing replica cannot report its values. */
     }
     for (int id = 2; id <= 3; id++)
         cluster.members[id].storage->ops = failing[id].inner;

@@ -11,6 +11,7 @@
 #include "server/admin/settings_change.h"
 #include "server/admin/shard_check.h"
 #include "server/metrics/resources.h"
+#include "store/for_server.h"
 
 #include <limits.h>
 #include <stdio.h>
@@ -59,6 +60,7 @@ static json_t *report_resources(const http_t *http)
         set_number(report, "disk_free_bytes", resources.disk_available_bytes);
         set_number(report, "disk_total_bytes", resources.disk_bytes);
     }
+    set_number(report, "damaged_documents", cake__store_damaged_documents(http->options.store));
     set_number(report, "memory_bytes", resources.resident_bytes);
     set_number(report, "memory_limit_bytes", resources.memory_limit_bytes);
     set_number(report, "open_files", resources.open_files);

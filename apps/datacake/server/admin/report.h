@@ -6,7 +6,7 @@
  *    "store": {"error": a CAKE_E code or 0, "why": "...", "replicas": 3, "replicas_down": 0},
  *    "lag_ms": {"2": 0, "3": 17000},
  *    "resources": {"disk_free_bytes", "disk_total_bytes", "memory_bytes", "memory_limit_bytes", "open_files",
- *                  "max_files"},
+ *                  "max_files", "damaged_documents"},
  *    "quotas": {"--max-connections": {"used": 3, "limit": 1024}, ...},
  *    "certificates": {"--http-cert": the seconds until it expires},
  *    "registers": {"why": "..." if they are unavailable, "acceptors": 3, "down": [3], "failure_tolerance": 0},

@@ -66,6 +66,7 @@ class Node:
     :param capacity_bytes: The node's share of each sharded keyspace is proportional to this number. Default: the size
         of the disk.
     :param shrink: With ``False``, the files of the backend keep their freed space, instead of returning it to the disk.
+    :param checksums: With ``False``, the backend neither writes nor verifies checksums.
     :raises InvalidError: A setting is invalid.
     :raises ConflictError: The address is in use, or the data directory belongs to another node.
     :raises BusyError: Another running node is using the data directory.
@@ -81,7 +82,8 @@ class Node:
                  extensions: Iterable[Extension] = (),
                  machines: Iterable[type[StateMachine]] | None = None, snapshot_after_bytes: int | None = None,
                  bootstrap_expect: int | None = None, replace_after: Duration = 300,
-                 sharded: Iterable[int] = (), capacity_bytes: int | None = None, shrink: bool = True) -> None:
+                 sharded: Iterable[int] = (), capacity_bytes: int | None = None, shrink: bool = True,
+                 checksums: bool = True) -> None:
         node_id(id)
         if not isinstance(storage, StorageBackend) and storage not in ("sqlite", "lmdb"):
             raise errors.InvalidError(f"storage must be 'sqlite', 'lmdb' or a StorageBackend object, not {storage!r}")
@@ -93,7 +95,7 @@ class Node:
             raise errors.InvalidError(f"bootstrap_expect must be from 0 to 65535, not {bootstrap_expect}")
         if capacity_bytes is not None and _c.int64(capacity_bytes) < 1:
             raise errors.InvalidError(f"capacity_bytes must be at least 1, not {capacity_bytes}")
-        self._capacity_bytes, self._shrink = capacity_bytes or 0, shrink
+        self._capacity_bytes, self._shrink, self._checksums = capacity_bytes or 0, shrink, checksums
         self._sharded = {operator.index(number) for number in sharded}
         if not self._sharded <= set(range(DATABASES)):
             raise errors.InvalidError(f"sharded must list numbers from 0 to {DATABASES - 1}, not {self._sharded}")
@@ -695,7 +697,8 @@ class Node:
         has_redis = self.redis_address is not None
         options = _c.sized("cake_instance_options_t", path=self._data, storage=storage, node=self._config, store=store,
                            registers=registers, groups=groups if has_redis or self._machines is not None else ffi.NULL,
-                           consistent_dbs=2**DATABASES - 1 if has_redis else 0, never_shrinks=not self._shrink)
+                           consistent_dbs=2**DATABASES - 1 if has_redis else 0, never_shrinks=not self._shrink,
+                           omits_checksums=not self._checksums)
         parts = ffi.new("cake_instance_t *")
         if runtime.backend is not None:
             options.open_store, options.arg = lib.python_storage_open, runtime.backend.storage
