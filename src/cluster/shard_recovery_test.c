@@ -271,6 +271,40 @@ static void a_joining_node_expects_a_report_from_every_member(void **state)
     voting_close(&voting);
 }
 
+/* Returns a running node other than node 1 that shares a shard with this node. */
+static int find_partner(voting_t *voting, uint16_t id)
+{
+    const cake__sharded_t *keyspace = sharded_at(voting, 1);
+    for (unsigned i = 0; i < keyspace->definition.shard_count; i++) {
+        const cake__layout_t *layout = &keyspace->shards[i].layout;
+        for (unsigned k = 0; cake__layout_find(layout, id) != 0 && k < layout->count; k++) {
+            if (layout->members[k].node_id > 1 && store_at(voting, layout->members[k].node_id) != NULL)
+                return layout->members[k].node_id;
+        }
+    }
+    fail_msg("node %u has no partner", id);
+    return 0;
+}
+
+static void the_listing_of_a_second_node_keeps_the_first_one(void **state)
+{
+    cake_cluster_operation_t removal = {.action = CAKE_CLUSTER_FORGET};
+    voting_t voting = {0};
+    sharded_open(&voting, 7, 32, 2, NULL);
+    await_placement(&voting);
+    crash(&voting, 6);
+    crash(&voting, 7);
+    pass_ms(&voting, 20000);
+    for (removal.node_id = 6; removal.node_id <= 7; removal.node_id++)
+        assert_outcome(&voting, 1, removal, CAKE_ECONFLICT, "would be lost");
+    erase_nodes(&voting, 1u << find_partner(&voting, 6));
+    pass_ms(&voting, 20000);
+    removal.node_id = 6;
+    removal.confirm = true;
+    assert_outcome(&voting, 1, removal, CAKE_ECONFLICT, "The confirmation is refused");
+    voting_close(&voting);
+}
+
 static int supersede_on_loop(void *node)
 {
     static const uint16_t survivors[] = {1, 2, 3};
@@ -294,6 +328,7 @@ static void a_forwarded_write_waits_until_its_voter_has_the_new_uuid(void **stat
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test(the_listing_of_a_second_node_keeps_the_first_one),
         cmocka_unit_test(a_forwarded_write_waits_until_its_voter_has_the_new_uuid),
         cmocka_unit_test(a_survivor_lists_the_shards_of_joining_nodes),
         cmocka_unit_test(a_joining_node_lists_the_shards_of_joining_nodes),

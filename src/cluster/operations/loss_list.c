@@ -1,9 +1,10 @@
-/* loss_list.c implements loss_list.h. Each action has its own gossip key:
+/* loss_list.c implements loss_list.h. Each action has its own gossip key, with the latest listing for each node that a
+ * request has named:
  *
- *     listing   time u64, node ID u16, token u32, losses u32...
+ *     listing   time u64, node ID u16, token u32, string of losses u32...
  *
- * The node ID is that of the request. The time grows with each listing, even if clocks differ. The token 0 retires the
- * earlier listings. A listing with more than PUBLISHED_MAX losses has only its token. */
+ * The time grows with each listing, even if clocks differ. The token 0 retires the earlier listings. A listing that
+ * does not fit has only its token. */
 #include "cluster/operations/loss_list.h"
 
 #include "base/map.h"
@@ -11,13 +12,14 @@
 
 #include <inttypes.h>
 
-#define PUBLISHED_MAX 2048u
+#define LOSSES_BYTES_MAX 8192u /* All listings of a key together have at most this many bytes of losses. */
+#define LISTINGS_MAX     64u
 
 typedef struct {
     uint64_t time_ms;
     uint16_t node_id;
     uint32_t token;
-    cake__reader_t losses;
+    cake_slice_t losses;
 } listing_t;
 
 /* ---- The losses of this operation -------------------------------------------------------------------------------- */
@@ -66,38 +68,78 @@ static cake_slice_t key_of(const cake__operation_t *operation)
     return cake__slice_str(operation->request.action == CAKE_CLUSTER_RECOVER ? "listing-recover" : "listing-forget");
 }
 
+static bool read_listing(cake__reader_t *reader, listing_t *out)
+{
+    out->time_ms = cake__get_u64(reader);
+    out->node_id = cake__get_u16(reader);
+    out->token = cake__get_u32(reader);
+    out->losses = cake__get_string(reader, LOSSES_BYTES_MAX);
+    return reader->err == 0;
+}
+
+static void put_listing(cake__buf_t *out, const listing_t *listing)
+{
+    cake__put_u64(out, listing->time_ms);
+    cake__put_u16(out, listing->node_id);
+    cake__put_u32(out, listing->token);
+    cake__put_string(out, out->len + listing->losses.len <= LOSSES_BYTES_MAX ? listing->losses : cake__slice(NULL, 0));
+}
+
+static cake__reader_t listings_of(const cake__operation_t *operation, const cake__gossip_member_t *member)
+{
+    cake_slice_t bytes;
+    return cake__gossip_get_key(member, key_of(operation), &bytes) ? cake__reader(bytes.data, bytes.len)
+                                                                   : cake__reader("", 0);
+}
+
+static bool has_expired(const cake__operation_t *operation, const listing_t *listing)
+{
+    return listing->time_ms + CAKE__LISTING_RECENT_MS <= cake__wall_ms(operation->node->env);
+}
+
 /* Returns the latest listing with this token, or with any token if it is 0. The time is 0 if there is none. Dead
  * members count too, because the node that has printed the listing may be the one that has failed. */
 static listing_t find_listing(const cake__operation_t *operation, uint32_t token)
 {
-    listing_t latest = {0};
+    listing_t latest = {0}, listing;
     cake__gossip_member_t member;
-    cake_slice_t bytes;
     for (uint32_t next = 0; cake__gossip_next_member(operation->node->gossip, &next, &member);) {
-        if (!cake__gossip_get_key(&member, key_of(operation), &bytes))
-            continue;
-        cake__reader_t reader = cake__reader(bytes.data, bytes.len);
-        listing_t listing = {.time_ms = cake__get_u64(&reader)};
-        listing.node_id = cake__get_u16(&reader);
-        listing.token = cake__get_u32(&reader);
-        listing.losses = reader;
-        if (reader.err == 0 && listing.node_id == operation->request.node_id && listing.time_ms > latest.time_ms &&
-            (token == 0 || listing.token == token))
-            latest = listing;
+        for (cake__reader_t reader = listings_of(operation, &member); read_listing(&reader, &listing);) {
+            if (listing.node_id == operation->request.node_id && listing.time_ms > latest.time_ms &&
+                (token == 0 || listing.token == token))
+                latest = listing;
+        }
     }
     return latest;
+}
+
+/* An operator may list the losses of several nodes before confirming the first removal. */
+static void put_other_listings(const cake__operation_t *operation, cake__buf_t *out)
+{
+    cake__gossip_member_t own;
+    listing_t listing;
+    if (!cake__gossip_find_member(operation->node->gossip, operation->node->id, &own))
+        return;
+    cake__reader_t reader = listings_of(operation, &own);
+    for (unsigned count = 1; count < LISTINGS_MAX && read_listing(&reader, &listing); count++) {
+        if (listing.node_id != operation->request.node_id && !has_expired(operation, &listing))
+            put_listing(out, &listing);
+    }
 }
 
 static int publish(cake__operation_t *operation, losses_t losses)
 {
     cake_node_t *node = operation->node;
-    cake__buf_t out = {.alloc = node->alloc};
-    cake__put_u64(&out, cake__max_u64(cake__wall_ms(node->env), find_listing(operation, 0).time_ms + 1));
-    cake__put_u16(&out, operation->request.node_id);
-    cake__put_u32(&out, losses.token);
-    for (size_t i = 0; i < losses.count && losses.count <= PUBLISHED_MAX; i++)
-        cake__put_u32(&out, losses.hashes[i]);
-    const int err = out.err != 0 ? out.err : cake__membership_set_key(node, key_of(operation), cake__buf_slice(&out));
+    cake__buf_t hashes = {.alloc = node->alloc}, out = {.alloc = node->alloc};
+    for (size_t i = 0; i < losses.count; i++)
+        cake__put_u32(&hashes, losses.hashes[i]);
+    const uint64_t time_ms = cake__max_u64(cake__wall_ms(node->env), find_listing(operation, 0).time_ms + 1);
+    put_listing(&out, &(listing_t){time_ms, operation->request.node_id, losses.token, cake__buf_slice(&hashes)});
+    put_other_listings(operation, &out);
+    int err = hashes.err != 0 ? hashes.err : out.err;
+    if (err == 0)
+        err = cake__membership_set_key(node, key_of(operation), cake__buf_slice(&out));
+    cake__buf_free(&hashes);
     cake__buf_free(&out);
     return err;
 }
@@ -124,11 +166,12 @@ void cake__loss_list_retire(cake__operation_t *operation)
 
 static bool is_recent(const cake__operation_t *operation, const listing_t *listing)
 {
-    return listing->token != 0 && listing->time_ms + CAKE__LISTING_RECENT_MS > cake__wall_ms(operation->node->env);
+    return listing->token != 0 && !has_expired(operation, listing);
 }
 
-static bool has_all(cake__reader_t listed, losses_t losses)
+static bool has_all(cake_slice_t hashes, losses_t losses)
 {
+    cake__reader_t listed = cake__reader(hashes.data, hashes.len);
     size_t found = 0;
     while (found < losses.count && cake__reader_left(&listed) >= sizeof(uint32_t))
         found += cake__get_u32(&listed) == losses.hashes[found];

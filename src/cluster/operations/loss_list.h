@@ -4,7 +4,7 @@
  * that listing, so the confirmed operation computes the losses again, and proceeds only if the listing has all of them.
  *
  * Each loss has a hash, and the *token* of a listing is the hash of all its losses. The node gossips its latest
- * listing, so the confirmation may go to any node. A confirmation with a token is bound even if no member has the
+ * listings, so the confirmation may go to any node. A confirmation with a token is bound even if no member has the
  * listing anymore, but then requires exactly the same losses. */
 #ifndef CAKE_CLUSTER_OPERATIONS_LOSS_LIST_H
 #define CAKE_CLUSTER_OPERATIONS_LOSS_LIST_H
