@@ -1,6 +1,7 @@
 /* backends.c implements backends.h. */
 #include "datadir/backends.h"
 
+#include "base/base.h"
 #include "datadir/datadir.h"
 
 #include <stdio.h>
@@ -12,6 +13,7 @@
 #include <datacake/sqlite.h>
 
 #define PART_PATH_MAX (CAKE__DATADIR_PATH_MAX + 48)
+#define REPORT_MAX    (PART_PATH_MAX + 256)
 
 int cake__open_backend(cake__backend_options_t options, const char *path, cake_storage_t **out)
 {
@@ -26,6 +28,18 @@ int cake__open_backend(cake__backend_options_t options, const char *path, cake_s
                                           .never_shrinks = !options.shrinks,
                                           .omits_checksums = options.omits_checksums};
     return strcmp(options.kind, "lmdb") == 0 ? cake_lmdb_open(path, &lmdb, out) : cake_sqlite_open(path, &sqlite, out);
+}
+
+int cake__open_register_backend(cake__backend_options_t options, const char *path, cake_storage_t **out)
+{
+    char report[REPORT_MAX] = "";
+    int err = cake__open_backend(options, path, out);
+    if (err == 0 && (err = (*out)->ops->check(*out, report, sizeof report)) != 0) {
+        cake__log(options.log, CAKE_LOG_ERROR, "%s", report[0] != '\0' ? report : cake_strerror(err));
+        cake_storage_close(*out);
+        *out = NULL;
+    }
+    return err;
 }
 
 /* Version 0.3.0 kept the groups in SQLite, and so do backups. */

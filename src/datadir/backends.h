@@ -1,4 +1,7 @@
-/* backends.h opens the storage backends of a data directory. Each function returns 0 or an error of a backend. */
+/* backends.h opens the storage backends of a data directory. Each function returns 0 or an error of a backend.
+ *
+ * A node opens the existing backends of its registers and groups before it opens its store. An operator erases a
+ * directory that the node refuses as damaged, so the store must not have acknowledged a write by then. */
 #ifndef CAKE_DATADIR_BACKENDS_H
 #define CAKE_DATADIR_BACKENDS_H
 
@@ -14,6 +17,9 @@ typedef struct cake__backend_options {
 
 /* Opens the backend of the store or the registers. */
 int cake__open_backend(cake__backend_options_t options, const char *path, cake_storage_t **out);
+
+/* Opens the backend of the registers, and verifies all of its rows. After an error, *out is NULL. */
+int cake__open_register_backend(cake__backend_options_t options, const char *path, cake_storage_t **out);
 
 /* Sets options->wal and options->snapshots, which are in memory if dir is NULL. After an error, both are NULL. */
 int cake__open_group_backends(const char *dir, const cake_log_t *log, cake_groups_options_t *options);

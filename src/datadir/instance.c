@@ -22,6 +22,8 @@ typedef struct {
     cake_node_config_t node;
     cake_registers_options_t registers;
     cake_groups_options_t groups;
+    cake_storage_t
+        *register_storage; /* The opening owns this backend and those in `groups` until their part has them. */
     cake_cluster_outcome_t outcome;
 } opening_t;
 
@@ -39,6 +41,7 @@ static int take_options(opening_t *opening, const cake_instance_options_t *given
             "the options lack the node's configuration, or a struct was not initialized with its macro");
     if (options->open_store != NULL && options->storage != NULL)
         return cake__outcome_say(&opening->outcome, CAKE_EINVAL, "set either storage or open_store, but not both");
+    opening->groups.wal = opening->groups.snapshots = NULL;
     options->storage = options->storage != NULL ? options->storage : "sqlite";
     opening->node.cluster_id = opening->node.cluster_id != NULL ? opening->node.cluster_id : "datacake";
     if (strcmp(options->storage, "sqlite") != 0 && strcmp(options->storage, "lmdb") != 0)
@@ -136,7 +139,7 @@ static int explain(opening_t *opening, const char *part, int err)
                                         cake_strerror(err));
 }
 
-static int open_storage(const opening_t *opening, const char *path, cake_storage_t **storage)
+static int open_storage(const opening_t *opening, bool has_registers, cake_storage_t **storage)
 {
     if (!opening->instance->has_directory)
         return cake_memory_open(storage);
@@ -144,7 +147,9 @@ static int open_storage(const opening_t *opening, const char *path, cake_storage
                                              .shrinks = !opening->options.never_shrinks,
                                              .omits_checksums = opening->options.omits_checksums,
                                              .log = &opening->instance->log};
-    return cake__open_backend(backend, path, storage);
+    const cake__datadir_t *directory = &opening->instance->directory;
+    return has_registers ? cake__open_register_backend(backend, directory->registers_path, storage)
+                         : cake__open_backend(backend, directory->store_path, storage);
 }
 
 static int find_place(const opening_t *opening, const char *name, uint64_t *number)
@@ -163,7 +168,7 @@ static int open_store(opening_t *opening)
     cake_storage_t *storage = NULL;
     const cake_instance_options_t *options = &opening->options;
     int err = options->open_store != NULL ? options->open_store(&storage, options->arg)
-                                          : open_storage(opening, opening->instance->directory.store_path, &storage);
+                                          : open_storage(opening, false, &storage);
     if (err == 0 && (err = cake_store_open(parts->node, storage, options->store, &parts->store)) != 0)
         cake_storage_close(storage);
     if (err != 0 && options->open_store != NULL)
@@ -172,26 +177,38 @@ static int open_store(opening_t *opening)
     return explain(opening, "store", err);
 }
 
+static int open_register_storage(opening_t *opening)
+{
+    const int err = opening->register_storage != NULL ? 0 : open_storage(opening, true, &opening->register_storage);
+    return explain(opening, "registers", err);
+}
+
 static int open_registers(opening_t *opening)
 {
-    cake_instance_t *parts = &opening->instance->parts;
-    cake_storage_t *storage = NULL;
-    opening->registers.store = parts->store;
-    int err = open_storage(opening, opening->instance->directory.registers_path, &storage);
+    cake__instance_t *instance = opening->instance;
+    opening->registers.store = instance->parts.store;
+    int err = open_register_storage(opening);
     if (err != 0)
-        return explain(opening, "registers", err);
-    if (opening->instance->has_directory &&
-        (err = record_consistent_dbs(opening->instance, storage, opening->options.consistent_dbs)) != 0) {
-        cake_storage_close(storage);
+        return err;
+    if (instance->has_directory &&
+        (err = record_consistent_dbs(instance, opening->register_storage, opening->options.consistent_dbs)) != 0)
         return cake__outcome_say(&opening->outcome, err, "cannot record the consistent Redis databases of %s: %s",
-                                 opening->instance->directory.path, cake_strerror(err));
-    }
+                                 instance->directory.path, cake_strerror(err));
     err = find_place(opening, "registers", &opening->registers.place);
     if (err == 0)
-        err = cake_registers_open(parts->node, storage, &opening->registers, &parts->registers);
-    if (err != 0)
-        cake_storage_close(storage);
+        err = cake_registers_open(instance->parts.node, opening->register_storage, &opening->registers,
+                                  &instance->parts.registers);
+    if (err == 0)
+        opening->register_storage = NULL;
     return explain(opening, "registers", err);
+}
+
+static int open_group_storages(opening_t *opening)
+{
+    const cake__instance_t *instance = opening->instance;
+    const char *dir = instance->has_directory ? instance->directory.path : NULL;
+    const int err = opening->groups.wal != NULL ? 0 : cake__open_group_backends(dir, &instance->log, &opening->groups);
+    return explain(opening, "groups", err);
 }
 
 static int open_groups(opening_t *opening)
@@ -201,17 +218,23 @@ static int open_groups(opening_t *opening)
     options->registers = instance->parts.registers;
     if (options->diverged_dir == NULL && instance->has_directory)
         options->diverged_dir = instance->directory.diverged_path;
-    int err =
-        cake__open_group_backends(instance->has_directory ? instance->directory.path : NULL, &instance->log, options);
-    if (err == 0)
-        err = find_place(opening, CAKE__DATADIR_WAL, &options->place);
+    int err = open_group_storages(opening);
+    if (err != 0)
+        return err;
+    err = find_place(opening, CAKE__DATADIR_WAL, &options->place);
     if (err == 0)
         err = cake_groups_open(instance->parts.node, options, &instance->parts.groups);
-    if (err != 0) {
-        cake_storage_close(options->wal);
-        cake_storage_close(options->snapshots);
-    }
+    if (err == 0)
+        options->wal = options->snapshots = NULL;
     return explain(opening, "groups", err);
+}
+
+static int open_existing_storages(opening_t *opening)
+{
+    const char *dir = opening->instance->directory.path;
+    const int err = cake__datadir_has(dir, "registers") ? open_register_storage(opening) : 0;
+    const bool has_groups = opening->options.groups != NULL && cake__datadir_has(dir, CAKE__DATADIR_WAL);
+    return err == 0 && has_groups ? open_group_storages(opening) : err;
 }
 
 static int follow_settings(opening_t *opening)
@@ -238,6 +261,8 @@ static int open_parts(opening_t *opening)
     int err = instance->has_directory ? open_directory(opening) : 0;
     if (err == 0 && (err = cake_node_start(&opening->node, &instance->parts.node)) != 0)
         return cake__outcome_say(&opening->outcome, err, "cannot start the node: %s", cake_strerror(err));
+    if (err == 0 && instance->has_directory)
+        err = open_existing_storages(opening);
     if (err == 0)
         err = open_store(opening);
     if (err == 0 && instance->has_directory)
@@ -246,6 +271,9 @@ static int open_parts(opening_t *opening)
         err = open_registers(opening);
     if (err == 0 && opening->options.groups != NULL)
         err = open_groups(opening);
+    cake_storage_close(opening->register_storage);
+    cake_storage_close(opening->groups.wal);
+    cake_storage_close(opening->groups.snapshots);
     return err != 0 ? err : follow_settings(opening);
 }
 

@@ -63,6 +63,35 @@ static void a_directory_belongs_to_one_node(void **state)
     assert_int_equal(cake_instance_close(open_ready("data")), 0);
 }
 
+static int count_opening(cake_storage_t **storage, void *count)
+{
+    ++*(unsigned *)count;
+    return cake_memory_open(storage);
+}
+
+static void a_damaged_part_is_refused_before_the_store_opens(void **state)
+{
+    static const char *const files[] = {"0/registers/lane-000.sqlite", "1/wal/lane-000.sqlite"};
+    const cake_node_config_t node = {.size = sizeof node, .node_id = 7, .listen_addr = "127.0.0.1:0"};
+    const cake_groups_options_t groups = CAKE_GROUPS_OPTIONS_INIT;
+    for (size_t i = 0; i < CAKE_COUNT_OF(files); i++) {
+        unsigned openings = 0;
+        cake_instance_t *instance;
+        const cake_instance_options_t options = {.size = sizeof options,
+                                                 .path = i == 0 ? "0" : "1",
+                                                 .node = &node,
+                                                 .groups = &groups,
+                                                 .open_store = count_opening,
+                                                 .arg = &openings};
+        assert_int_equal(cake_instance_open(&options, &instance, NULL), 0);
+        assert_int_equal(cake_instance_close(instance), 0);
+        FILE *file = fopen(files[i], "w");
+        assert_true(file != NULL && fputs("These bytes are not a database.", file) >= 0 && fclose(file) == 0);
+        assert_int_equal(cake_instance_open(&options, &instance, NULL), CAKE_ECORRUPT);
+        assert_int_equal(openings, 1);
+    }
+}
+
 static void parts_close_only_in_their_order(void **state)
 {
     cake_instance_t *instance = open_ready("data");
@@ -458,6 +487,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         IN_SCRATCH(a_directory_belongs_to_one_node),
         IN_SCRATCH(parts_close_only_in_their_order),
+        IN_SCRATCH(a_damaged_part_is_refused_before_the_store_opens),
         IN_SCRATCH(bad_settings_create_nothing),
         IN_SCRATCH(a_stored_setting_overrides_the_options),
         IN_SCRATCH(a_program_keeps_the_key_of_a_server),

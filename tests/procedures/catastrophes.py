@@ -167,15 +167,12 @@ class Catastrophe:
             machine.process.kill()
         for machine in stopped:
             machine.kill()
-        self.note_end()
+        self.last_before = {writer: writer.attempted for writer in self.writers}
         for machine in victims:
             self.damage_disk(machine)
         for machine in stopped:
             if machine not in victims or self.damage != "stay down":
                 machine.start_service()
-
-    def note_end(self) -> None:
-        self.last_before = {writer: writer.attempted for writer in self.writers}
 
     def damage_disk(self, machine: Machine) -> None:
         if self.damage != "restart with damaged logs":
@@ -188,14 +185,11 @@ class Catastrophe:
                     file.write(self.random.randbytes(64))
 
     def recover(self) -> None:
-        """Follows "Recover from a lost quorum". A node that refuses its damaged files counts as gone.
-
-        The store of such a node acknowledges writes until the process exits, so the catastrophe lasts until then."""
+        """Follows "Recover from a lost quorum". A node that refuses its damaged files counts as gone."""
         def has_started(machine: Machine) -> bool:
             if machine.process and machine.process.poll() is not None:
                 assert machine.id in self.victim_ids and machine.process.returncode > 0, machine.log_tail()
                 machine.kill()
-                self.note_end()
             try:
                 return not machine.process or machine.ask("GET", "/healthz").status == 200
             except OSError:

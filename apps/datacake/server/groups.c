@@ -78,6 +78,13 @@ static void log_durability(const groups_setup_t *setup)
                  "for persistence");
 }
 
+int groups_open_storages(const groups_setup_t *setup)
+{
+    const int err =
+        setup->storages->wal != NULL ? 0 : cake__open_group_backends(setup->dir, setup->hook, setup->storages);
+    return err == 0 ? 0 : report_open_error(setup, err);
+}
+
 int groups_open(const groups_setup_t *setup, cake_groups_t **groups)
 {
     if (setup->registers == NULL)
@@ -91,11 +98,13 @@ int groups_open(const groups_setup_t *setup, cake_groups_t **groups)
     options.machine_count = setup->has_redis_port ? sizeof machines / sizeof machines[0] : 0;
     options.diverged_dir = setup->dir == NULL ? NULL : setup->diverged_dir;
     options.machine_name = setup->machine_name;
-    int status = 0;
-    int err = cake__open_group_backends(setup->dir, setup->hook, &options);
-    if (err == 0 && setup->dir != NULL)
+    int status = groups_open_storages(setup), err = 0;
+    options.wal = setup->storages->wal;
+    options.snapshots = setup->storages->snapshots;
+    setup->storages->wal = setup->storages->snapshots = NULL;
+    if (status == 0 && setup->dir != NULL)
         status = find_wal_place(setup, &options.place);
-    if (err == 0 && status == 0)
+    if (status == 0)
         err = cake_groups_open(setup->node, &options, groups);
     if (err == 0 && status == 0) {
         if (setup->has_databases)

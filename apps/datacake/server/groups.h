@@ -18,6 +18,8 @@ typedef struct groups_setup {
     const char *machine_name;
     /* This is NULL if the node has no registers. */
     cake_registers_t *registers;
+    /* This struct has the backends from groups_open_storages until groups_open takes them. */
+    cake_groups_options_t *storages;
     /* This is the data directory, or NULL to keep the log and the snapshots in memory. */
     const char *dir;
     /* A replica that differs keeps its data here, unless dir is NULL. The string must outlive the groups. */
@@ -31,6 +33,9 @@ typedef struct groups_setup {
 /* Compares the modes of the databases with those of earlier starts in dir (see conversion/record.h).
  * Returns 0, or prints an error and returns the exit status. */
 int groups_check_modes(const args_t *args, const char *dir, const redis_flags_t *redis, const log_t *log);
+
+/* Opens the backends of the groups, unless they are open. Returns 0, or prints an error and returns the exit status. */
+int groups_open_storages(const groups_setup_t *setup);
 
 /* Opens the groups, and logs what is durable. Returns 0, or prints an error and returns the exit status. */
 int groups_open(const groups_setup_t *setup, cake_groups_t **groups);

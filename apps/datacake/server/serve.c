@@ -49,17 +49,19 @@ static uint64_t store_footprint(const server_t *server)
     return server->max_process_mib == 0 ? 0 : 14 * process_sixteenth(server) - ((uint64_t)PROCESS_BASE_MIB << 20);
 }
 
-static int open_storage(server_t *server, const char *path, unsigned lanes, uint64_t footprint)
+static int open_storage(server_t *server, bool has_registers, cake_storage_t **storage)
 {
     if (is_in_memory(server)) {
         cake_memory_options_t memory = CAKE_MEMORY_OPTIONS_INIT;
         memory.max_bytes = server->max_memory_mib << 20;
-        memory.max_footprint_bytes = footprint;
-        return cake_memory_open_with(&memory, &server->storage);
+        memory.max_footprint_bytes = has_registers ? process_sixteenth(server) : store_footprint(server);
+        return cake_memory_open_with(&memory, storage);
     }
-    const cake__backend_options_t backend = {server->storage_name, lanes, !args_has(server->args, "no-shrink"),
+    const cake__backend_options_t backend = {server->storage_name, has_registers ? 1 : (unsigned)server->lanes,
+                                             !args_has(server->args, "no-shrink"),
                                              args_has(server->args, "no-checksums"), &server->hook};
-    return cake__open_backend(backend, path, &server->storage);
+    return has_registers ? cake__open_register_backend(backend, server->datadir.registers_path, storage)
+                         : cake__open_backend(backend, server->datadir.store_path, storage);
 }
 
 static int fail_storage(server_t *server, const char *path, int err)
@@ -94,7 +96,7 @@ static int open_data(server_t *server)
         is_in_memory(server) ? 0 : groups_check_modes(args, server->datadir.path, &server->redis, &server->log);
     if (status != 0)
         return server_blame_settings(server, status);
-    int err = open_storage(server, server->datadir.store_path, (unsigned)server->lanes, store_footprint(server));
+    int err = open_storage(server, false, &server->storage);
     return err == 0 ? 0 : fail_storage(server, server->datadir.store_path, err);
 }
 
@@ -180,6 +182,16 @@ static int fail_to_open(server_t *server, const char *what, const char *path, in
     return fail(server->args, EXIT_OTHER, "cannot open the %s: %s", what, why);
 }
 
+/* datadir/backends.h says why these backends open before the store. */
+static int open_existing_storages(server_t *server)
+{
+    if (is_in_memory(server))
+        return 0;
+    const bool has_registers = cake__datadir_has(server->datadir.path, "registers");
+    const int err = has_registers ? open_storage(server, true, &server->register_storage) : 0;
+    return err == 0 ? server_open_group_storages(server) : fail_storage(server, server->datadir.registers_path, err);
+}
+
 static int open_store(server_t *server)
 {
     cake_store_options_t options = CAKE_STORE_OPTIONS_INIT;
@@ -208,9 +220,9 @@ static int open_registers(server_t *server)
         log_line(&server->log, CAKE_LOG_WARN, "%s", HTTP_NO_REGISTERS);
         return 0;
     }
-    int err = open_storage(server, path, 1, process_sixteenth(server));
+    int err = server->register_storage != NULL ? 0 : open_storage(server, true, &server->register_storage);
     if (err == 0)
-        err = record_find_registers(&server->modes, server->storage, &server->redis);
+        err = record_find_registers(&server->modes, server->register_storage, &server->redis);
     if (err != 0)
         return fail_storage(server, path, err);
     if (!is_in_memory(server) && cake__place_find(path, &place) != 0)
@@ -225,10 +237,10 @@ static int open_registers(server_t *server)
     options.patience_ms = server->patience_s * 1000;
     options.replace_after_ms = server->options.replace_after_ms;
     options.place = place.number;
-    err = cake_registers_open(server->node, server->storage, &options, &server->registers);
+    err = cake_registers_open(server->node, server->register_storage, &options, &server->registers);
     if (err != 0)
         return fail_to_open(server, "registers", path, err);
-    server->storage = NULL;
+    server->register_storage = NULL;
     server->redis.registers = server->registers;
     return 0;
 }
@@ -318,8 +330,10 @@ static int start_http(server_t *server)
     if (err == 0)
         err = http_start(&options, server->http_socket, &server->http);
     if (err == 0) {
-        /* The node must not report readiness before its settings apply. The main loop repeats a failed attempt. */
+        /* The node must not serve a client before its settings apply. The main loop repeats a failed attempt. */
         (void)server_apply_settings(server);
+        if (server->redis.redis != NULL) /* The call fails only if the node has stopped. */
+            (void)cake__redis_admit_clients(server->redis.redis);
         err = http_accept(server->http, server->http_socket);
         server->http_socket = -1;
     }
@@ -389,6 +403,9 @@ static void stop(server_t *server)
     diagnosis_free(&server->diagnosis);
     cake_node_stop(server->node);
     cake_storage_close(server->storage);
+    cake_storage_close(server->register_storage);
+    cake_storage_close(server->group_storages.wal);
+    cake_storage_close(server->group_storages.snapshots);
     if (server->http_socket >= 0)
         close(server->http_socket);
     SSL_CTX_free(server->certificate);
@@ -431,6 +448,8 @@ static int serve(server_t *server, const sigset_t *signals)
     if (status == 0)
         status = start_node(server);
     if (status == 0)
+        status = open_existing_storages(server);
+    if (status == 0)
         status = open_store(server);
     if (status == 0)
         status = open_registers(server);
@@ -439,6 +458,7 @@ static int serve(server_t *server, const sigset_t *signals)
                               &server->modes, &server->redis, &server->log);
     if (status == 0)
         status = server_open_groups(server, server->args, &server->redis);
+    server->front->redis.awaits_admission = true;
     if (status == 0 && redis_is_enabled(&server->redis))
         status = redis_open(server->args, &server->redis, &server->front->redis, server->store, &server->log,
                             server->redis_address);

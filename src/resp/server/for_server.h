@@ -52,11 +52,16 @@ typedef struct cake__redis_extras {
     uint16_t announced_port;
     /* SHUTDOWN calls this function on the event loop thread. Without the function, the command fails. */
     void (*shut_down)(void);
+    /* If this member is true, the commands of clients wait until cake__redis_admit_clients is called. */
+    bool awaits_admission;
 } cake__redis_extras_t;
 
 /* Works like cake_redis_open, and copies the extras. Invalid extras cause CAKE_EINVAL. */
 int cake__redis_open_with(cake_store_t *store, const cake_redis_options_t *options, const cake__redis_extras_t *extras,
                           cake_redis_t **redis);
+
+/* Ends the wait of awaits_admission. The call blocks, and returns 0 or CAKE_ECLOSED. */
+int cake__redis_admit_clients(cake_redis_t *redis);
 
 /* Returns the setting with this name in any case, or NULL unless CONFIG SET can change the setting. */
 const cake__redis_setting_t *cake__redis_find_setting(const char *name);

@@ -215,6 +215,7 @@ static int take_extras(cake__resp_server_t *server, const cake_redis_options_t *
                        const cake__redis_extras_t *extras)
 {
     server->shut_down = extras->shut_down;
+    server->context.pause = extras->awaits_admission ? CAKE__PAUSE_ALL : CAKE__PAUSE_NONE;
     int err = cake__listeners_add(&server->listeners, options, extras);
     if (err == 0)
         err = cake__sentinel_init(server, extras);
@@ -357,6 +358,17 @@ int cake_redis_reload_tls(cake_redis_t *redis, const char *cert_file, const char
     err = cake__store_run(store, renew, &renewal);
     store->env->ops->tls_close(renewal.tls);
     return err;
+}
+
+static int end_pause(void *server)
+{
+    cake__pause_end(server);
+    return 0;
+}
+
+int cake__redis_admit_clients(cake_redis_t *redis)
+{
+    return cake__store_run(((cake__resp_server_t *)redis)->store, end_pause, redis);
 }
 
 void cake_redis_addr(const cake_redis_t *redis, cake_addr_t *out)
