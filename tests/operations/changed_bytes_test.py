@@ -1,13 +1,22 @@
 #!/usr/bin/env python3
-"""A changed byte in a stored value is never served or backed up, and another replica repairs it."""
+"""A changed byte in a stored value is never served or backed up, and another replica repairs it.
+
+CAKE_TEST_TRIALS and CAKE_TEST_SEED set the number of random changes for each backend, and their seed."""
 # ctest: no-asan: store-values and the tests of the backends run the same code under that sanitizer
+import collections
+import os
 import pathlib
+import random
+import shutil
 import sys
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
-from processes import main, run, wait_for
+from processes import Node, main, run, wait_for
 
 VALUE = b"balance=1000000"
+TRIALS, SEED = int(os.environ.get("CAKE_TEST_TRIALS", "4")), int(os.environ.get("CAKE_TEST_SEED", "1"))
+DOCUMENTS = {f"/kv/bank/{'customer:account:' * (n % 3)}{n}": random.Random(n).randbytes(20 + n * n) for n in range(80)}
+REGISTERS = {f"/registers/names/{n}": b"owner %d" % n for n in range(10)}
 
 
 def change_value(node):
@@ -42,6 +51,75 @@ def repair_changed_value(cluster, storage):
     assert first.run("verify").status == 0
     assert run("backup", "--data-dir", first.dir / "data", cluster.dir / "backup").status == 0
     assert first.get("bank", "account", "?consistency=none").body == VALUE
+
+
+def read_or_fail(node, expected):
+    """Starts the node, and returns whether it has served all values. A reply must be right or an error."""
+    def read(path):
+        answer = node.ask("GET", path)
+        assert answer.status >= 500 or (answer.status, answer.body) == (200, expected[path]), (path, answer.body)
+        return answer.status == 200
+
+    def has_settled():
+        try:
+            return node.process.poll() is not None or node.ask("GET", "/kv/bank/none").status != 503
+        except OSError:
+            return False
+
+    node.start(wait=False)
+    wait_for("a start or an exit", has_settled)
+    if node.process.poll() is not None:
+        assert node.process.returncode > 0, "the node has crashed"
+        node.process = None
+        return False
+    results = [read(path) for path in expected]
+    node.kill()
+    return all(results)
+
+
+def change_random_byte(files, draw):
+    """Most bytes are zeros, so the function chooses among the others and their neighbors."""
+    path = draw.choices(list(files), [len(content) - content.count(0) for content in files.values()])[0]
+    content = bytearray(files[path])
+    at = draw.randrange(len(content))
+    while not any(content[max(at - 2, 0):at + 2]):
+        at = draw.randrange(len(content))
+    content[at] ^= draw.randrange(1, 256)
+    path.write_bytes(content)
+
+
+def change_random_bytes(cluster, storage):
+    node, = cluster.of(1, "--storage", storage)
+    for path, value in (DOCUMENTS | REGISTERS).items():
+        wait_for(path, lambda path=path, value=value: node.ask("PUT", path, value).status == 200)
+    node.stop()
+    files = {path: path.read_bytes() for path in (node.dir / "data").glob("*/lane-*") if not path.name.endswith("lock")}
+    restored = Node(cluster, 1, "--storage", storage)
+    restored.dir = cluster.dir / "restored"
+    cluster.nodes.append(restored)
+    draw, outcomes = random.Random(SEED), collections.Counter()
+    for _ in range(TRIALS):
+        for path in set((node.dir / "data").glob("*/lane-*")) - set(files):
+            path.unlink()
+        for path, content in files.items():
+            path.write_bytes(content)
+        change_random_byte(files, draw)
+        shutil.rmtree(restored.dir, ignore_errors=True)
+        restored.dir.mkdir()
+        if run("backup", "--data-dir", node.dir / "data", restored.dir / "backup").status == 0:
+            assert run("restore", "--data-dir", restored.dir / "data", restored.dir / "backup").status == 0
+            assert read_or_fail(restored, DOCUMENTS), "a backup lacks a document"
+            outcomes["complete backups"] += 1
+        outcomes["served" if read_or_fail(node, DOCUMENTS | REGISTERS) else "detected"] += 1
+    print(f"{storage}: {dict(outcomes)}")
+
+
+def test_random_bytes_in_sqlite(cluster):
+    change_random_bytes(cluster, "sqlite")
+
+
+def test_random_bytes_in_lmdb(cluster):
+    change_random_bytes(cluster, "lmdb")
 
 
 def test_sqlite(cluster):
