@@ -30,8 +30,8 @@ typedef struct cake_lmdb_options {
     bool lose_last_writes_on_power_cut; /* MDB_NOMETASYNC: faster, and what its name says; never a damaged file */
     /* If this member is not 0, the files never shrink, and only LMDB itself writes to them. Default: 0. */
     uint64_t never_shrinks;
-    /* If this member is true, opening removes all checksums, so that version 0.5.0 can open the files, and the backend
-     * writes none. Default: false. */
+    /* If this member is true, the backend verifies no checksums. Opening removes them from intact files, so that
+     * version 0.5.0 can open those files. Default: false. */
     bool omits_checksums;
 } cake_lmdb_options_t;
 

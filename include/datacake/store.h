@@ -404,8 +404,7 @@ CAKE_API int cake_store_sync(cake_store_t *store);
 CAKE_API int cake_store_sync_cancelable(cake_store_t *store, bool (*is_canceled)(void *arg), void *arg);
 
 /* ---- looking for damage ---------------------------------------------------------------------------------------------
- * cake_store_verify finds damage and mends it. First it runs the storage's own check of its files, if there is one.
- * Then it compares, for each keyspace:
+ * cake_store_verify finds damage and mends it. It compares, for each keyspace:
  *   this node's storage with what the node knows   Rows that are missing, unknown or of another write are mended from a
  *                                                  replica.
  *   this node with each live replica               Documents may differ although both nodes have seen the same writes,
@@ -413,16 +412,17 @@ CAKE_API int cake_store_sync_cancelable(cake_store_t *store, bool (*is_canceled)
  *
  * Of a sharded keyspace, it checks the shards of which this node is a replica, against their other replicas.
  *
- * It does not compare values: only the storage's own check can find changed bytes. If that finds damage, start the node
- * again without its files; it gets its data from the others.
+ * A row that fails its checksum is repaired from a replica, or removed if no replica has it. Different values of one
+ * write are only reported. At last, the function runs the storage's own check of its files, if there is one. If that
+ * finds damage, start the node again without its files; it gets its data from the others.
  *
- * It reads everything on this node, which takes 48 bytes of memory per row of a keyspace, and asks each replica for
- * some kilobytes per keyspace. Writes go on meanwhile. Returns 0 also if there is damage: see the report. CAKE_EDEADLK,
+ * It reads everything on this node, which takes 48 bytes of memory per row of a keyspace, and exchanges 32 bytes per
+ * row with each replica. Writes go on meanwhile. Returns 0 also if there is damage: see the report. CAKE_EDEADLK,
  * CAKE_ECLOSED, errors of the storage. Make one call at a time. */
 typedef enum cake_damage_kind {
     CAKE_DAMAGE_MISSING,   /* the node knows the document, but the storage has no row for it */
     CAKE_DAMAGE_STRANGE,   /* the storage has a row that the node does not know */
-    CAKE_DAMAGE_WRONG,     /* the row is of another write, or its value has changed */
+    CAKE_DAMAGE_WRONG,     /* the row is of another write, or fails its checksum */
     CAKE_DAMAGE_DIFFERENT, /* replica node_id has another document, or only one of the two has it */
     CAKE_DAMAGE_STORAGE    /* the storage's own check found damage: see why */
 } cake_damage_kind_t;
@@ -444,7 +444,7 @@ typedef struct cake_damage {
 /* A member that is zero has the default. */
 typedef struct cake_verify_options {
     size_t size;
-    bool only_report;                                      /* mends nothing */
+    bool only_report;                                      /* mends only what any read would */
     void (*found)(void *arg, const cake_damage_t *damage); /* on the caller's thread; *damage is valid for the call */
     void *arg;
     /* On the caller's thread, before anything waits. From then on another thread may close the store: that ends the

@@ -205,10 +205,10 @@ static inline void change_text(const char *dir, const char *text)
 
 /* ---- Tests ------------------------------------------------------------------------------------------------------- */
 
-static inline void note_damage(void *noted, cake_slice_t keyspace, const cake_id_t *id)
+static inline void note_damage(void *noted, cake_slice_t keyspace, const cake_row_t *row)
 {
     assert_true(cake__slice_equal(keyspace, cake__slice_str(keyspaces[MARKED_ROW % 2])));
-    *(cake_id_t *)noted = *id;
+    *(cake_id_t *)noted = row->id;
 }
 
 static inline void a_changed_value_is_reported_and_neither_read_nor_copied(void **state)
@@ -222,6 +222,8 @@ static inline void a_changed_value_is_reported_and_neither_read_nor_copied(void 
     cake__test_dir_make(&dir);
     fill_dir(dir.path, false);
     change_text(dir.path, "balance of 4");
+    assert_int_equal(open_dir(dir.path, true, &storage), 0); /* This opening must not hide the damage. */
+    cake_storage_close(storage);
     assert_int_equal(open_dir(dir.path, false, &storage), 0);
     assert_int_equal(load(storage), 0);
     assert_int_equal(cake__storage_listen(storage, &listener), 0);

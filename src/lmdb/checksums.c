@@ -143,3 +143,24 @@ int cake__lmdb_verify_checksums(cake__lmdb_lane_t *lane, MDB_txn *txn, cake__ver
     code = verify_table(&ref, verifier, CAKE__TABLE_METAS);
     return code != 0 || !has_rows ? code : verify_table(&ref, verifier, CAKE__TABLE_NAMES);
 }
+
+int cake__lmdb_remove_checksums(cake__lmdb_lane_t *lane)
+{
+    cake__verifier_t verifier = {.dir = lane->storage->dir, .log = &lane->storage->log};
+    cake__lmdb_reader_t *reader;
+    if (lane->version == CAKE__LMDB_PLAIN)
+        return 0;
+    int err = cake__lmdb_err(cake__lmdb_check_pages(lane));
+    if (err == 0 && (err = cake__lmdb_reader_take(lane, &reader)) == 0) {
+        err = cake__lmdb_err(cake__lmdb_verify_checksums(lane, reader->txn, &verifier, true));
+        cake__lmdb_reader_give(reader);
+        cake__lmdb_readers_reset_idle(lane);
+    }
+    if (err != CAKE_ECORRUPT)
+        return err != 0 ? err : cake__lmdb_change_version(lane, CAKE__LMDB_PLAIN);
+    cake__log(
+        verifier.log, CAKE_LOG_WARN,
+        "%s is damaged, so it keeps its checksums, and older versions cannot open it; reads may return changed values",
+        lane->path);
+    return 0;
+}

@@ -405,7 +405,7 @@ static int open_lanes(const char *dir, const cake__lmdb_settings_t *settings, un
         if (err == 0)
             cake__lmdb_env_grow_ahead(&lmdb->lanes[i]); /* the map of a large file ends where the file does */
         if (err == 0)
-            err = lmdb->verifier.is_off ? cake__lmdb_change_version(&lmdb->lanes[i], CAKE__LMDB_PLAIN)
+            err = lmdb->verifier.is_off ? cake__lmdb_remove_checksums(&lmdb->lanes[i])
                                         : check_at_opening(&lmdb->lanes[i]);
     }
     if (err != 0) {

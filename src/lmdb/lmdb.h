@@ -219,7 +219,12 @@ int cake__lmdb_put_version(MDB_txn *txn, MDB_dbi about, uint32_t version);
 
 /* Adds the checksums of the metas, or removes all checksums. Returns 0 or a CAKE_E code. */
 int cake__lmdb_change_version(cake__lmdb_lane_t *lane, uint32_t version);
-/* The other functions return codes of LMDB. This one verifies a stored meta, and removes the checksum from *value. */
+/* Removes all checksums, unless the file is damaged, because nothing could detect that damage afterward. */
+int cake__lmdb_remove_checksums(cake__lmdb_lane_t *lane);
+
+/* The next three functions return codes of LMDB. */
+
+/* Verifies a stored meta, and removes the checksum from *value. */
 int cake__lmdb_verify_meta(const cake__verifier_t *verifier, uint32_t version, MDB_val name, MDB_val *value);
 int cake__lmdb_put_meta(MDB_txn *txn, MDB_dbi metas, uint32_t version, cake_slice_t name, cake_slice_t value);
 /* Verifies all metas, and also all rows if has_rows is true. The function uses only the table handles of the lane. */

@@ -58,7 +58,7 @@ int cake__verify_row(cake__verifier_t *verifier, cake_slice_t keyspace, const ca
         return 0;
     const cake__damage_listener_t *listener = atomic_load(&verifier->listener);
     if (listener != NULL)
-        listener->fn(listener->arg, keyspace, &row->id);
+        listener->fn(listener->arg, keyspace, row);
     else
         cake__log(verifier->log, CAKE_LOG_ERROR, "%s: the %s of a row in keyspace %.*s does not match its checksum",
                   verifier->dir, has_head ? "value" : "key or version", (int)keyspace.len, (const char *)keyspace.data);

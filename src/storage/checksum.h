@@ -24,7 +24,7 @@ uint64_t cake__meta_checksum(cake_slice_t name, cake_slice_t value);
 
 /* A backend calls fn when a read has found a damaged row. The call runs on the thread of that read. */
 typedef struct cake__damage_listener {
-    void (*fn)(void *arg, cake_slice_t keyspace, const cake_id_t *id);
+    void (*fn)(void *arg, cake_slice_t keyspace, const cake_row_t *row);
     void *arg;
 } cake__damage_listener_t;
 

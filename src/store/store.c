@@ -150,6 +150,7 @@ static void on_lane_closed(void *arg)
 static void close_storage(void *arg)
 {
     cake_store_t *store = arg;
+    cake__repairs_listen(store, false); /* A wrapper may keep its inner backend open. */
     cake_storage_close(store->storage);
 }
 

@@ -105,7 +105,8 @@ const cake__flag_t cake__flags[] = {
      "The number of worker lanes that write to the storage backend in parallel. It cannot be changed after the first "
      "start.",
      .fallback = "1", .least = 1, .most = CAKE_STORAGE_LANES_MAX},
-    {"no-checksums", NULL, "Neither writes nor verifies the checksums of documents and registers."},
+    {"no-checksums", NULL,
+     "Neither writes nor verifies the checksums of documents and registers, and removes those of intact LMDB files."},
     {"no-shrink", NULL, "Keeps the freed space in the files of SQLite or LMDB, instead of returning it to the disk."},
     {"timeout-ms", "N", "How long a request waits to reach its consistency level, in milliseconds.", .fallback = "2000",
      .least = 1, .most = 3600000},

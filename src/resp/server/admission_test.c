@@ -18,11 +18,11 @@ static void a_command_waits_for_the_admission(void **state)
                                            &(cake__redis_extras_t){.awaits_admission = true}, &redis),
                      0);
     client_open(&client, &cluster, 1);
-    client_send(&client, cake__slice_str("SET key value\r\n"));
+    client_send(&client, cake__slice_str("CLIENT UNPAUSE\r\nSET key value\r\n"));
     cake__world_run_for(cluster.world, 30 * SECOND_NS);
     assert_int_equal(client.in.len, 0);
     assert_int_equal(cake__redis_admit_clients(redis), 0);
-    client.awaits = strlen("+OK\r\n");
+    client.awaits = strlen("+OK\r\n+OK\r\n");
     assert_true(client_wait(&client, client_is_answered));
     assert_answer(&client, "GET key", "$5\r\nvalue\r\n");
     client_close(&client);

@@ -352,7 +352,7 @@ void cake__client_resume(cake__resp_client_t *client)
     }
     watch_for_stall(client);
     if (has_command && client->session.out.len < CAKE__UNREAD_MAX && client->session.status == CAKE__SESSION_IDLE &&
-        !has_request_in_flight(client)) {
+        !has_request_in_flight(client) && !(client->server->awaits_admission && client->connection.stream != NULL)) {
         cake__resp_context_t *context = client->session.context;
         cake__session_move(&client->session, CAKE__SESSION_READY,
                            client->session.state.blocked_until_ms != 0 ? &context->woken : &context->ready);

@@ -215,7 +215,7 @@ static int take_extras(cake__resp_server_t *server, const cake_redis_options_t *
                        const cake__redis_extras_t *extras)
 {
     server->shut_down = extras->shut_down;
-    server->context.pause = extras->awaits_admission ? CAKE__PAUSE_ALL : CAKE__PAUSE_NONE;
+    server->awaits_admission = extras->awaits_admission;
     int err = cake__listeners_add(&server->listeners, options, extras);
     if (err == 0)
         err = cake__sentinel_init(server, extras);
@@ -360,15 +360,22 @@ int cake_redis_reload_tls(cake_redis_t *redis, const char *cert_file, const char
     return err;
 }
 
-static int end_pause(void *server)
+static int admit_clients(void *arg)
 {
-    cake__pause_end(server);
+    cake__resp_server_t *server = arg;
+    server->awaits_admission = false;
+    CAKE_LIST_FOR_EACH(link, &server->context.sessions)
+    {
+        cake__resp_client_t *client = CAKE_CONTAINER_OF(link, cake__resp_client_t, session.link);
+        if (client->connection.stream != NULL)
+            cake__client_resume(client);
+    }
     return 0;
 }
 
 int cake__redis_admit_clients(cake_redis_t *redis)
 {
-    return cake__store_run(((cake__resp_server_t *)redis)->store, end_pause, redis);
+    return cake__store_run(((cake__resp_server_t *)redis)->store, admit_clients, redis);
 }
 
 void cake_redis_addr(const cake_redis_t *redis, cake_addr_t *out)

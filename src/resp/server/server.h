@@ -54,6 +54,7 @@ typedef struct cake__resp_server {
     uint32_t max_clients;
     cake__listeners_t listeners;
     unsigned closing_listeners;
+    bool awaits_admission;    /* The commands of connections do not run yet (for_server.h). */
     cake_tls_t *tls;          /* The pointer is NULL without TLS. */
     cake_users_t *next_users; /* Unless the pointer is NULL, these users apply from the next step on. */
     /* The first set has the users of an ACL file (acl/file.h), and the second replaces it between two steps. */

@@ -332,13 +332,26 @@ static bool has_room(const serving_t *serving)
            cake__now_ns(serving->store->env) - serving->asked_ns < PART_NS;
 }
 
+/* A damaged row counts as lost, so that it does not hold back the other rows until it is repaired. */
+static int fetch_rows(serving_t *serving)
+{
+    cake_storage_t *storage = serving->store->storage;
+    for (;;) {
+        const int err =
+            storage->ops->fetch(storage, cake__slice_str(serving->keyspace->name), serving->ids + serving->sent,
+                                serving->count - serving->sent, on_row, serving);
+        if (err != CAKE_ECORRUPT || serving->sent == serving->count)
+            return err;
+        serving->has_lost = true;
+        if (++serving->sent == serving->count)
+            return 0;
+    }
+}
+
 static void run_fetch(void *arg)
 {
     serving_t *serving = arg;
-    cake_storage_t *storage = serving->store->storage;
-    serving->result =
-        storage->ops->fetch(storage, cake__slice_str(serving->keyspace->name), serving->ids + serving->sent,
-                            serving->count - serving->sent, on_row, serving);
+    serving->result = fetch_rows(serving);
     if (serving->result == 0 && serving->sent < serving->count) {
         serving->has_lost = true;
         serving->sent = serving->count;

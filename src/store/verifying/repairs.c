@@ -8,52 +8,58 @@
 
 typedef struct cake__damaged_row {
     cake_id_t id;
-    bool has_failed; /* A repair has failed, and the log has said so. */
+    bool has_failed; /* A repair has failed, and the log has reported that. */
+    size_t key_len;
+    uint8_t key[CAKE_KEY_MAX];
     char keyspace[];
 } damaged_row_t;
 
 /* ---- On the worker lane ------------------------------------------------------------------------------------------ */
 
-static damaged_row_t *row_at(cake__repairs_t *repairs, size_t index)
+static damaged_row_t *begin_row(cake__repairs_t *repairs, size_t index)
 {
     cake__lock_take(&repairs->lock);
-    damaged_row_t *row = index < repairs->count ? repairs->rows[index] : NULL;
+    damaged_row_t *row = repairs->current = index < repairs->count ? repairs->rows[index] : NULL;
     cake__lock_give(&repairs->lock);
     return row;
 }
 
-static void remove_row(cake_store_t *store, size_t index)
+/* Returns the index of the next row. */
+static size_t end_row(cake_store_t *store, size_t index, bool has_failed)
 {
     cake__repairs_t *repairs = store->repairs;
     cake__lock_take(&repairs->lock);
-    cake__free(store->alloc, repairs->rows[index]);
-    repairs->rows[index] = repairs->rows[--repairs->count];
+    CAKE_ASSERT(repairs->current == repairs->rows[index]);
+    repairs->current->has_failed = has_failed;
+    if (!has_failed) {
+        cake__free(store->alloc, repairs->current);
+        repairs->rows[index] = repairs->rows[--repairs->count];
+    }
+    repairs->current = NULL;
     cake__lock_give(&repairs->lock);
+    return index + has_failed;
 }
 
 /* A round has a limit, because other threads keep adding rows. */
 static void run_round(void *arg)
 {
     cake_store_t *store = arg;
-    damaged_row_t *row;
-    for (size_t index = 0, tries = 0; tries < CAKE__REPAIRS_MAX && (row = row_at(store->repairs, index)) != NULL;
+    const damaged_row_t *row;
+    int err = 0;
+    for (size_t index = 0, tries = 0;
+         err != CAKE_ECLOSED && tries < CAKE__REPAIRS_MAX && (row = begin_row(store->repairs, index)) != NULL;
          tries++) {
-        const int err = cake__verify_repair(store, row->keyspace, &row->id);
-        if (err == CAKE_ECLOSED)
-            return;
-        if (err == 0) {
+        err = cake__verify_repair(store, row->keyspace, &row->id);
+        const bool has_failed = err != 0 && err != CAKE_ENOTFOUND;
+        if (err == 0)
             cake__log(store->log, CAKE_LOG_WARN,
                       "a document in keyspace %s did not match its checksum, and has been repaired", row->keyspace);
-            remove_row(store, index);
-            continue;
-        }
-        if (!row->has_failed)
+        else if (has_failed && err != CAKE_ECLOSED && !row->has_failed)
             cake__log(store->log, CAKE_LOG_ERROR,
                       "a document in keyspace %s does not match its checksum, and no replica has sent an intact copy; "
                       "start the replicas that are down, or run datacake verify",
                       row->keyspace);
-        row->has_failed = true;
-        index++;
+        index = end_row(store, index, has_failed);
     }
 }
 
@@ -86,7 +92,13 @@ static void begin_round(void *arg)
     cake_store_t *store = arg;
     cake__repairs_t *repairs = store->repairs;
     CAKE_ASSERT(repairs->lane == NULL);
-    if (cake__store_is_stopping(store) || store->env->ops->lane_open(store->env, "cake-repair", &repairs->lane) != 0) {
+    const int err = cake__store_is_stopping(store)
+                        ? CAKE_ECLOSED
+                        : store->env->ops->lane_open(store->env, "cake-repair", &repairs->lane);
+    if (err != 0) {
+        if (err != CAKE_ECLOSED)
+            cake__log(store->log, CAKE_LOG_ERROR, "cannot start the repair of damaged documents: %s; retrying",
+                      cake_strerror(err));
         end_round(store);
         return;
     }
@@ -102,29 +114,60 @@ static void on_timer(void *store)
 
 /* ---- On any thread ----------------------------------------------------------------------------------------------- */
 
-static void add_row(cake_store_t *store, cake_slice_t keyspace, const cake_id_t *id)
+/* The caller of the next three functions holds the lock. */
+static const damaged_row_t *find_row(const cake__repairs_t *repairs, cake_slice_t keyspace, const cake_id_t *id)
 {
-    cake__repairs_t *repairs = store->repairs;
     for (size_t i = 0; i < repairs->count; i++) {
         const damaged_row_t *row = repairs->rows[i];
         if (memcmp(&row->id, id, sizeof *id) == 0 && cake__slice_equal(cake__slice_str(row->keyspace), keyspace))
-            return;
+            return row;
     }
-    damaged_row_t *row =
-        repairs->count < CAKE__REPAIRS_MAX ? cake__calloc(store->alloc, 1, sizeof *row + keyspace.len + 1) : NULL;
-    if (row == NULL)
-        return;
-    row->id = *id;
-    memcpy(row->keyspace, keyspace.data, keyspace.len);
-    repairs->rows[repairs->count++] = row;
+    return NULL;
 }
 
-static void on_damage(void *arg, cake_slice_t keyspace, const cake_id_t *id)
+/* In a full list, a new row replaces the rows in turn, so that rows without a copy cannot keep the others out. */
+static size_t make_place(cake_store_t *store)
+{
+    cake__repairs_t *repairs = store->repairs;
+    if (repairs->count < CAKE__REPAIRS_MAX)
+        return repairs->count++;
+    do
+        repairs->replaced = (repairs->replaced + 1) % CAKE__REPAIRS_MAX;
+    while (repairs->rows[repairs->replaced] == repairs->current);
+    cake__free(store->alloc, repairs->rows[repairs->replaced]);
+    return repairs->replaced;
+}
+
+static void add_row(cake_store_t *store, cake_slice_t keyspace, const cake_row_t *found)
+{
+    damaged_row_t *row = cake__calloc(store->alloc, 1, sizeof *row + keyspace.len + 1);
+    if (row == NULL)
+        return;
+    row->id = found->id;
+    row->key_len = cake__min_u64(found->key.len, sizeof row->key);
+    memcpy(row->key, found->key.data, row->key_len);
+    memcpy(row->keyspace, keyspace.data, keyspace.len);
+    store->repairs->rows[make_place(store)] = row;
+}
+
+size_t cake__repairs_find_key(cake_store_t *store, const char *keyspace, const cake_id_t *id, uint8_t key[CAKE_KEY_MAX])
+{
+    cake__lock_take(&store->repairs->lock);
+    const damaged_row_t *row = find_row(store->repairs, cake__slice_str(keyspace), id);
+    const size_t len = row != NULL ? row->key_len : 0;
+    if (row != NULL)
+        memcpy(key, row->key, len);
+    cake__lock_give(&store->repairs->lock);
+    return len;
+}
+
+static void on_damage(void *arg, cake_slice_t keyspace, const cake_row_t *row)
 {
     cake_store_t *store = arg;
     cake__repairs_t *repairs = store->repairs;
     cake__lock_take(&repairs->lock);
-    add_row(store, keyspace, id);
+    if (find_row(repairs, keyspace, &row->id) == NULL)
+        add_row(store, keyspace, row);
     const bool begins = !repairs->is_active && cake__store_enter(store) == 0;
     repairs->is_active |= begins;
     cake__lock_give(&repairs->lock);
@@ -158,6 +201,6 @@ void cake__repairs_listen(cake_store_t *store, bool listens)
 void cake__repairs_free(cake_store_t *store)
 {
     while (store->repairs->count > 0)
-        remove_row(store, 0);
+        cake__free(store->alloc, store->repairs->rows[--store->repairs->count]);
     cake__lock_destroy(&store->repairs->lock);
 }

@@ -9,14 +9,16 @@
 #include "storage/checksum.h"
 #include "store/store.h"
 
-#define CAKE__REPAIRS_MAX 64u /* A row that does not fit into the list is reported again by its next read. */
+#define CAKE__REPAIRS_MAX 64u /* A row that has left a full list is reported again by its next read. */
 
 typedef struct cake__repairs {
     cake__damage_listener_t listener;
-    cake__lock_t lock; /* The lock guards the next three members. */
+    cake__lock_t lock; /* The lock guards the next five members. */
     struct cake__damaged_row *rows[CAKE__REPAIRS_MAX];
     size_t count;
-    bool is_active; /* A round is posted or running, or the timer is armed. */
+    struct cake__damaged_row *current; /* The lane is repairing this row. */
+    size_t replaced;                   /* The row at this index has last been replaced by a new row. */
+    bool is_active;                    /* A round is posted or running, or the timer is armed. */
     cake_post_t post;
     cake_timer_t timer;
     cake_lane_t *lane;
@@ -24,8 +26,11 @@ typedef struct cake__repairs {
 } cake__repairs_t;
 
 void cake__repairs_init(cake_store_t *store);
-/* Gives the backend the listener, or takes it back. Call this function on the thread that opens the store. */
+/* Gives the backend the listener, or takes it back. No other call of the backend may be running. */
 void cake__repairs_listen(cake_store_t *store, bool listens);
+/* Copies the key of a row in the list, and returns its length, or 0. Any thread may call this function. */
+size_t cake__repairs_find_key(cake_store_t *store, const char *keyspace, const cake_id_t *id,
+                              uint8_t key[CAKE_KEY_MAX]);
 void cake__repairs_free(cake_store_t *store);
 
 #endif

@@ -61,108 +61,73 @@ void cake__digests_read(void *digests)
 
 /* ---- Comparing --------------------------------------------------------------------------------------------------- */
 
-typedef struct {
-    cake__digests_t own;
-    bool is_skipped[CAKE__VERIFY_PEERS_MAX];
-    cake__value_digest_t theirs[][CAKE__DIGESTS_MAX]; /* Each peer has one entry. */
-} comparison_t;
+/* Nothing shows which of two values is right. Even a majority may have copied its value from the damaged replica. */
+static void report_difference(cake__verifying_t *verifying, uint16_t node_id, const cake_record_t *record)
+{
+    cake__compared_row_t row;
+    const bool has_key = cake__verify_read(verifying, record, &row) == 0;
+    cake__verify_tell(verifying, CAKE_DAMAGE_DIFFERENT, node_id, &record->id,
+                      has_key ? row.value.key : cake__slice(NULL, 0), false);
+}
 
 /* Returns CAKE_EPARSE if the peer runs version 0.5.0 or older, and CAKE_ENOTFOUND if it lacks the keyspace. */
-static int ask_peer(const cake__verifying_t *verifying, const cake__digests_t *own, uint16_t node_id,
-                    cake__value_digest_t *out)
+static int compare_with_peer(cake__verifying_t *verifying, const cake__digests_t *own, const cake_record_t *rows,
+                             uint16_t node_id)
 {
     cake__compare_answer_t answer;
     cake__buf_t request = {.alloc = verifying->store->alloc};
     cake__compare_put_head(&request, verifying->keyspace->name, CAKE__COMPARE_VALUES, 0);
     cake__put_bytes(&request, own->ids, own->count * sizeof own->ids[0]);
     const int err = cake__compare_ask(verifying->store, node_id, &request, &answer);
-    for (size_t i = 0; err == 0 && i < own->count && cake__reader_left(&answer.reader) >= sizeof *out; i++) {
-        out[i].version = cake__get_u64(&answer.reader);
-        out[i].value = cake__get_u64(&answer.reader);
+    for (size_t i = 0; err == 0 && i < own->count && cake__reader_left(&answer.reader) >= sizeof own->digests[i]; i++) {
+        const uint64_t version = cake__get_u64(&answer.reader);
+        const uint64_t value = cake__get_u64(&answer.reader);
+        if (version != 0 && version == own->digests[i].version && value != own->digests[i].value)
+            report_difference(verifying, node_id, &rows[i]);
     }
     cake__compare_end(&answer);
     cake__buf_free(&request);
     return err;
 }
 
-static int ask_peers(cake__verifying_t *verifying, comparison_t *comparison)
+static int check_rows(cake__verifying_t *verifying, const cake__digests_t *own, const cake_record_t *rows,
+                      bool *is_skipped)
 {
-    for (size_t i = 0; i < verifying->peer_count; i++) {
-        memset(comparison->theirs[i], 0, sizeof comparison->theirs[i]);
-        const int err = comparison->is_skipped[i]
-                            ? 0
-                            : ask_peer(verifying, &comparison->own, verifying->peers[i], comparison->theirs[i]);
-        if (err == CAKE_ECLOSED || err == CAKE_ENOMEM)
-            return err;
-        comparison->is_skipped[i] |= err != 0;
-        if (err != 0 && err != CAKE_EPARSE && err != CAKE_ENOTFOUND)
-            verifying->values_errs[i] = err;
+    int err = 0;
+    for (size_t i = 0; err == 0 && i < own->count; i++)
+        err = own->is_damaged[i] ? cake__verify_document(verifying, &own->ids[i]) : 0;
+    for (size_t i = 0; err == 0 && i < verifying->peer_count; i++) {
+        const int failure = is_skipped[i] ? 0 : compare_with_peer(verifying, own, rows, verifying->peers[i]);
+        is_skipped[i] |= failure != 0;
+        if (failure == CAKE_ECLOSED || failure == CAKE_ENOMEM)
+            err = failure;
+        else if (failure != 0 && failure != CAKE_EPARSE && failure != CAKE_ENOTFOUND)
+            verifying->values_errs[i] = failure;
     }
-    return 0;
-}
-
-static size_t count_peers_with(const cake__verifying_t *verifying, const comparison_t *comparison, size_t index,
-                               cake__value_digest_t digest)
-{
-    size_t count = 0;
-    for (size_t i = 0; i < verifying->peer_count; i++)
-        count += memcmp(&comparison->theirs[i][index], &digest, sizeof digest) == 0;
-    return count;
-}
-
-/* The value that most replicas have is right. With values A, B and B on nodes 1, 2 and 3, node 1 repairs its row, and
- * node 2 reports node 1 as different. With only A and B, both nodes report the difference, and keep their values. */
-static int judge_value(cake__verifying_t *verifying, const comparison_t *comparison, size_t index,
-                       const cake_record_t *record)
-{
-    const cake_id_t *id = &record->id;
-    const cake__value_digest_t own = comparison->own.digests[index];
-    if (comparison->own.is_damaged[index])
-        return cake__verify_document(verifying, id, 0);
-    size_t rival = 0, rival_votes = 0;
-    for (size_t i = 0; own.version != 0 && i < verifying->peer_count; i++) {
-        const cake__value_digest_t theirs = comparison->theirs[i][index];
-        const bool differs = theirs.version == own.version && theirs.value != own.value;
-        const size_t votes = differs ? count_peers_with(verifying, comparison, index, theirs) : 0;
-        rival = votes > rival_votes ? i : rival;
-        rival_votes = cake__max_u64(votes, rival_votes);
-    }
-    if (rival_votes == 0)
-        return 0;
-    if (rival_votes > count_peers_with(verifying, comparison, index, own) + 1)
-        return cake__verify_document(verifying, id, verifying->peers[rival]);
-    cake__compared_row_t row;
-    const bool has_key = cake__verify_read(verifying, record, &row) == 0;
-    cake__verify_tell(verifying, CAKE_DAMAGE_DIFFERENT, verifying->peers[rival], id,
-                      has_key ? row.value.key : cake__slice(NULL, 0), false);
-    return 0;
+    return err;
 }
 
 int cake__verify_values(cake__verifying_t *verifying, const cake_record_t *rows, size_t count)
 {
-    const cake_alloc_t *alloc = verifying->store->alloc;
-    comparison_t *comparison =
-        cake__calloc(alloc, 1, sizeof *comparison + verifying->peer_count * sizeof comparison->theirs[0]);
-    if (comparison == NULL)
+    bool is_skipped[CAKE__VERIFY_PEERS_MAX] = {false};
+    cake__digests_t *own = cake__calloc(verifying->store->alloc, 1, sizeof *own);
+    if (own == NULL)
         return CAKE_ENOMEM;
-    cake__digests_t *own = &comparison->own;
     own->keyspace = verifying->keyspace;
     int err = 0;
-    for (size_t first = 0; err == 0 && first < count; first += own->count) {
+    for (size_t first = 0; err == 0 && own->err == 0 && first < count; first += own->count) {
         own->count = cake__min_u64(count - first, CAKE__DIGESTS_MAX);
         for (size_t i = 0; i < own->count; i++)
             own->ids[i] = rows[first + i].id;
         err = cake__verify_run_read(verifying->keyspace, cake__digests_read, own);
-        if (err == 0 && own->err != 0) {
-            cake__log(verifying->store->log, CAKE_LOG_WARN, "verify: cannot read all values of keyspace %s: %s",
-                      verifying->keyspace->name, cake_strerror(own->err));
-            verifying->report->not_compared++;
-            break;
-        }
-        err = err != 0 ? err : ask_peers(verifying, comparison);
-        for (size_t i = 0; err == 0 && i < own->count; i++)
-            err = judge_value(verifying, comparison, i, &rows[first + i]);
+        if (err == 0 && own->err == 0)
+            err = check_rows(verifying, own, &rows[first], is_skipped);
     }
-    cake__free(alloc, comparison);
+    if (own->err != 0) {
+        cake__log(verifying->store->log, CAKE_LOG_WARN, "verify: cannot read all values of keyspace %s: %s",
+                  verifying->keyspace->name, cake_strerror(own->err));
+        verifying->report->not_compared++;
+    }
+    cake__free(verifying->store->alloc, own);
     return err;
 }

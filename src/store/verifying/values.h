@@ -26,7 +26,7 @@ typedef struct cake__digests {
 /* Reads the rows of the IDs in a cake__digests_t, on a thread that may read the backend. */
 void cake__digests_read(void *digests);
 
-/* Reports and repairs the changed values among these rows of this node. */
+/* Repairs those of these rows that fail their checksum, and reports those that have another value on a replica. */
 int cake__verify_values(cake__verifying_t *verifying, const cake_record_t *rows, size_t count);
 
 #endif

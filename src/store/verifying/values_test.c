@@ -13,6 +13,7 @@ typedef struct {
     cake_storage_ops_t ops; /* The member is first, so that storage->ops leads back to the struct. */
     const cake_storage_ops_t *inner;
     cake__verifier_t verifier;
+    const char *key;
     cake_id_t id;
     bool is_damaged;
 } rotting_t;
@@ -25,7 +26,9 @@ static rotting_t *rotting_of(cake_storage_t *storage)
 static int check_id(rotting_t *rotting, cake_slice_t keyspace, const cake_id_t *id)
 {
     const bool is_damaged = rotting->is_damaged && memcmp(id, &rotting->id, sizeof *id) == 0;
-    return is_damaged ? cake__verify_row(&rotting->verifier, keyspace, &(cake_row_t){.id = *id}, true, 1) : 0;
+    return is_damaged ? cake__verify_row(&rotting->verifier, keyspace,
+                                         &(cake_row_t){*id, cake__slice_str(rotting->key)}, true, 1)
+                      : 0;
 }
 
 static int get_rotting(cake_storage_t *storage, cake_slice_t keyspace, cake_slice_t key, cake_doc_t **doc)
@@ -66,7 +69,7 @@ static void restart_with_damage(cluster_t *cluster, int id, rotting_t *rotting, 
 {
     cake_storage_t *storage = cluster->members[id].storage;
     cluster_crash(cluster, id);
-    *rotting = (rotting_t){.ops = *storage->ops, .inner = storage->ops, .is_damaged = true};
+    *rotting = (rotting_t){.ops = *storage->ops, .inner = storage->ops, .key = key, .is_damaged = true};
     rotting->ops.get = get_rotting;
     rotting->ops.fetch = fetch_rotting;
     rotting->ops.write = write_rotting;
@@ -130,20 +133,20 @@ static void only_a_verification_gives_up_the_last_copy(void **state)
     rotting_t rotting;
     found_t found;
     open_filled(&cluster, 1, 1);
-    restart_with_damage(&cluster, 1, &rotting, "k7");
+    restart_with_damage(&cluster, 1, &rotting, LONG_KEY);
     assert_int_equal(verify(&cluster, 1, true, &found).wrong, 1);
     pass_time(&cluster, 20000);
-    assert_int_equal(read_value(&cluster, 1, "k7"), CAKE_ECORRUPT);
+    assert_int_equal(read_value(&cluster, 1, LONG_KEY), CAKE_ECORRUPT);
     assert_int_equal(verify(&cluster, 1, false, &found).wrong, 1);
     assert_int_equal(found.healed, 0);
-    assert_string_equal(found.last_key, "k7");
-    assert_int_equal(read_value(&cluster, 1, "k7"), CAKE_ENOTFOUND);
+    assert_string_equal(found.last_key, LONG_KEY);
+    assert_int_equal(read_value(&cluster, 1, LONG_KEY), CAKE_ENOTFOUND);
     pass_time(&cluster, 5000);
     assert_int_equal(cake__store_damaged_documents(cluster.members[1].store), 0);
     cluster_close(&cluster);
 }
 
-static void the_majority_repairs_a_value_without_a_checksum(void **state)
+static void a_changed_value_without_a_checksum_is_reported(void **state)
 {
     cluster_t cluster = {0};
     found_t found;
@@ -152,24 +155,27 @@ static void the_majority_repairs_a_value_without_a_checksum(void **state)
     assert_int_equal(verify(&cluster, 1, false, &found).different, 1);
     assert_true(found.healed == 0 && found.last_node == 2);
     assert_string_equal(found.last_key, LONG_KEY);
-    assert_int_equal(verify(&cluster, 2, false, &found).wrong, 1);
-    assert_int_equal(found.healed, 1);
-    assert_int_equal(read_value(&cluster, 2, LONG_KEY), 0);
+    assert_int_equal(verify(&cluster, 2, false, &found).different, 2);
+    assert_int_equal(put_text(&cluster, 1, LONG_KEY, "value", CAKE_ALL), 0);
     assert_whole(&cluster);
     cluster_close(&cluster);
 }
 
-static void two_replicas_keep_their_different_values(void **state)
+static void a_new_replica_receives_the_documents_around_a_damaged_one(void **state)
 {
     cluster_t cluster = {0};
-    found_t found;
-    open_filled(&cluster, 2, 1);
-    write_row(&cluster, 2, "k7", "velue", 0, (cake_dot_t){0});
-    for (int id = 1; id <= 2; id++) {
-        assert_int_equal(verify(&cluster, id, false, &found).different, 1);
-        assert_int_equal(found.healed, 0);
-    }
-    assert_int_equal(read_value(&cluster, 1, "k7"), 0);
+    rotting_t rotting;
+    cake_store_stats_t stats;
+    open_filled(&cluster, 1, 1);
+    restart_with_damage(&cluster, 1, &rotting, "k7");
+    cluster_add(&cluster);
+    cluster_start(&cluster, 2);
+    pass_time(&cluster, 20000);
+    assert_int_equal(cake_store_stats(cluster.members[2].store, &stats), 0);
+    assert_int_equal(stats.live, KEYS - 1);
+    assert_int_equal(put_text(&cluster, 1, "k7", "value", CAKE_NONE), 0);
+    pass_time(&cluster, 60000);
+    assert_whole(&cluster);
     cluster_close(&cluster);
 }
 
@@ -179,8 +185,8 @@ int main(void)
         cmocka_unit_test(a_failed_read_starts_a_repair),
         cmocka_unit_test(a_repair_waits_for_a_replica_that_is_down),
         cmocka_unit_test(only_a_verification_gives_up_the_last_copy),
-        cmocka_unit_test(the_majority_repairs_a_value_without_a_checksum),
-        cmocka_unit_test(two_replicas_keep_their_different_values),
+        cmocka_unit_test(a_changed_value_without_a_checksum_is_reported),
+        cmocka_unit_test(a_new_replica_receives_the_documents_around_a_damaged_one),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -14,6 +14,7 @@
 #include "store/syncing/wait.h"
 #include "store/sharding/shards.h"
 #include "store/store.h"
+#include "store/verifying/repairs.h"
 #include "store/verifying/values.h"
 
 #define SUSPECTS_MAX    65536u /* of one keyspace, after screening; more are found by the next call */
@@ -292,7 +293,7 @@ typedef struct {
     cake_id_t id;
     cake_record_t row, record;
     bool has_row, has_record;
-    bool is_damaged;   /* The row exists, but cannot be read. has_row is false then. */
+    bool is_damaged;   /* If the row exists but cannot be read, this member is true, and has_row is false. */
     bool has_deadline; /* the row */
     bool is_gone;      /* the row, whatever the time is */
     bool has_wipes;    /* the keyspace */
@@ -323,6 +324,8 @@ static void look_at_row(void *arg)
     look->err = storage->ops->fetch(storage, cake__slice_str(look->keyspace->name), &look->id, 1, on_looked, look);
     look->is_damaged = look->err == CAKE_ECORRUPT;
     look->err = look->is_damaged ? 0 : look->err;
+    if (look->is_damaged)
+        look->key_len = cake__repairs_find_key(look->keyspace->store, look->keyspace->name, &look->id, look->key);
 }
 
 /* Unlike a deadline, a sweep leaves no row as it is. */
@@ -444,7 +447,7 @@ static bool is_unswept(const look_t *look, const cake__value_t *value)
            !cake__is_over(look->keyspace->store, cake__value_expires_ms(value));
 }
 
-static bool heal(cake__verifying_t *verifying, look_t *look, bool may_give_up)
+static bool heal(cake__verifying_t *verifying, const look_t *look, bool may_give_up)
 {
     cake__compare_answer_t answer;
     cake__compared_row_t row;
@@ -455,8 +458,6 @@ static bool heal(cake__verifying_t *verifying, look_t *look, bool may_give_up)
         return may_give_up && mend_row(look, &none) == 0;
     if (cake__verify_fetch(verifying, &look->record, &answer, &row) == 0) {
         int err = is_unswept(look, &row.value) ? mend_tombstone(look, row.value.key) : mend_row(look, &row.value);
-        look->key_len = cake__min_u64(row.value.key.len, sizeof look->key);
-        memcpy(look->key, row.value.key.data, look->key_len);
         cake__compare_end(&answer);
         return err == 0;
     }
@@ -466,8 +467,10 @@ static bool heal(cake__verifying_t *verifying, look_t *look, bool may_give_up)
         return mend_tombstone(look, key) == 0;
     /* The others would ask for it for ever. What they have of the document before that write is found next. */
     mend_t giving_up = {.look = look, .gives_up = true};
-    if (may_give_up && !look->has_row && cake__verify_is_nowhere(verifying, &look->record))
-        (void)run_mend(&giving_up);
+    if (may_give_up && !look->has_row && cake__verify_is_nowhere(verifying, &look->record) && run_mend(&giving_up) == 0)
+        cake__log(verifying->store->log, CAKE_LOG_ERROR,
+                  "verify: removed a document of keyspace %s, because no replica has an intact copy",
+                  look->keyspace->name);
     return false;
 }
 
@@ -477,19 +480,17 @@ static bool is_sound(const look_t *look)
            (!look->has_row || cake__is_same_record(&look->row, &look->record));
 }
 
-int cake__verify_document(cake__verifying_t *verifying, const cake_id_t *id, uint16_t source)
+int cake__verify_document(cake__verifying_t *verifying, const cake_id_t *id)
 {
     look_t look = {.keyspace = verifying->keyspace, .id = *id};
     int err = in_lane(verifying->keyspace, look_at_row, look_at_record, &look);
     err = err != 0 ? err : look.err;
-    if (err != 0 || (source == 0 && is_sound(&look)))
+    if (err != 0 || is_sound(&look))
         return err;
     cake_damage_kind_t kind = !look.has_row && !look.is_damaged ? CAKE_DAMAGE_MISSING
                               : !look.has_record                ? CAKE_DAMAGE_STRANGE
                                                                 : CAKE_DAMAGE_WRONG;
-    cake__verifying_t one_source = {verifying->store, verifying->options, .keyspace = verifying->keyspace,
-                                    .peers = {source}, .peer_count = 1};
-    const bool is_healed = source == 0 ? heal(verifying, &look, true) : heal(&one_source, &look, false);
+    const bool is_healed = heal(verifying, &look, true);
     verifying->has_damaged_rows |= look.is_damaged && !is_healed;
     cake__verify_tell(verifying, kind, 0, id, cake__slice(look.key, look.key_len), is_healed);
     return 0;
@@ -548,7 +549,7 @@ static int verify_storage(cake__verifying_t *verifying)
     int err = sweep.records == NULL ? CAKE_ENOMEM : find_suspects(&sweep, verifying->report);
     cake__free(sweep.alloc, sweep.records);
     for (size_t i = 0; err == 0 && i < sweep.suspect_count; i++)
-        err = cake__verify_document(verifying, &sweep.suspects[i], 0);
+        err = cake__verify_document(verifying, &sweep.suspects[i]);
     if (err == 0)
         err = cake__verify_values(verifying, sweep.rows, sweep.count);
     cake__free(sweep.alloc, sweep.rows);
@@ -632,6 +633,12 @@ static int begin(void *arg)
 static int verify_keyspace(cake__verifying_t *verifying)
 {
     const int err = verify_storage(verifying);
+    if (err == CAKE_ECORRUPT) { /* The other keyspaces may be intact, and a repair of this one may be running. */
+        cake__log(verifying->store->log, CAKE_LOG_WARN, "verify: cannot list the rows of keyspace %s: %s",
+                  verifying->keyspace->name, cake_strerror(err));
+        verifying->report->not_compared++;
+        return 0;
+    }
     return err != 0 ? err : cake__verify_peers(verifying);
 }
 
@@ -685,11 +692,11 @@ int cake__verify_repair(cake_store_t *store, const char *keyspace, const cake_id
     repair_t repair = {{.store = store}, keyspace};
     int err = cake__run_on_loop(store->env, begin_repair, &repair);
     if (err != 0)
-        return err == CAKE_ENOTFOUND ? 0 : err;
+        return err;
     look_t look = {.keyspace = repair.verifying.keyspace, .id = *id};
     err = in_lane(look.keyspace, look_at_row, look_at_record, &look);
-    if (err == 0 && (err = look.err) == 0 && look.is_damaged && !heal(&repair.verifying, &look, false))
-        err = CAKE_ECORRUPT;
+    if (err == 0 && (err = look.err) == 0)
+        err = !look.is_damaged ? CAKE_ENOTFOUND : heal(&repair.verifying, &look, false) ? 0 : CAKE_ECORRUPT;
     if (repair.verifying.shard != NULL)
         cake__shard_unpin(repair.verifying.shard);
     return err;
@@ -722,10 +729,8 @@ static int verify(cake_store_t *store, const cake_verify_options_t *options, cak
         report->keyspaces++;
         err = verify_sharded(&verifying, keyspace);
     }
-    if (err == 0 || err == CAKE_ECORRUPT) {
-        const int checked = check_files(&verifying);
-        err = err != 0 ? err : checked;
-    }
+    if (err == 0)
+        err = check_files(&verifying);
     if (err == 0 && report->healed > 0)
         err = cake__wait_sent(store, SENT_TIMEOUT_MS) == CAKE_ECLOSED ? CAKE_ECLOSED : 0; /* the others see it, too */
     cake__free(store->alloc, beginning.keyspaces);

@@ -77,10 +77,10 @@ int cake__verify_note_absent(void *verifying);
 int cake__verify_run_in_lane(cake__held_t *keyspace, void (*read)(void *arg), void *arg);
 /* Works likewise, but reads on this thread if the backend allows that. */
 int cake__verify_run_read(cake__held_t *keyspace, void (*read)(void *arg), void *arg);
-/* Reports and repairs the row of a document, unless it is intact. If `source` is not 0, the value is known to be wrong,
- * and that replica has the right one. */
-int cake__verify_document(cake__verifying_t *verifying, const cake_id_t *id, uint16_t source);
-/* Repairs a row outside a verification, and never gives a document up. Returns 0 if the row is now intact or gone. */
+/* Reports and repairs the row of a document, unless it is intact. */
+int cake__verify_document(cake__verifying_t *verifying, const cake_id_t *id);
+/* Repairs a row outside a verification, and never removes a document. Returns CAKE_ENOTFOUND if the row is intact or
+ * gone. */
 int cake__verify_repair(cake_store_t *store, const char *keyspace, const cake_id_t *id);
 
 /* ---- copies.c ---------------------------------------------------------------------------------------------------- */
