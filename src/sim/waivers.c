@@ -1,5 +1,6 @@
 #include "sim/waivers.h"
 
+#include "node/identity_state.h"
 #include "sim/workloads/groups.h"
 #include "sim/workloads/registers.h"
 #include "store/replicas/peers.h"
@@ -28,6 +29,14 @@ static uint64_t earlier_by(const cake__needs_t *needs, uint64_t duration_ns)
     return needs->sent_ns - cake__min_u64(needs->sent_ns, duration_ns);
 }
 
+/* A node closes all its connections when it takes the UUID of a recovery. */
+static bool has_taken_uuid(const cake__trial_node_t *node, uint64_t since_ns)
+{
+    const cake__identity_state_t *state = node->state == CAKE__IS_UP ? node->store->node->identity : NULL;
+    return state != NULL && state->identity.era > 0 &&
+           cake__now_ns(node->store->env) - state->fenced_ns <= cake__world_now_ns(node->trial->world) - since_ns;
+}
+
 /* The world does not know which hosts the cluster still needs, or which disks are full. */
 static unsigned causes_on_node(const cake__needs_t *needs, const cake__trial_node_t *node)
 {
@@ -41,6 +50,7 @@ static unsigned causes_on_node(const cake__needs_t *needs, const cake__trial_nod
                                                                                                    : 0) |
            (cake__host_has_had_fault(node->host, CAKE__FAULT_SKEW, since_ns) ? CAKE__BY_CLOCK : 0) |
            (cake__host_has_had_fault(node->host, CAKE__FAULT_ALLOC, since_ns) ? CAKE__BY_ALLOC : 0) |
+           (has_taken_uuid(node, earlier_by(needs, 2 * node->trial->plan.latency_max_ns)) ? CAKE__BY_NETWORK : 0) |
            (node->had_duplicate ? CAKE__BY_DUPLICATE : 0) |
            ((node->has_lost_disk || node->lacks_data) && !is_settled ? CAKE__BY_LOST_DATA : 0);
 }
