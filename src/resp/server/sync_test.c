@@ -252,7 +252,7 @@ static void the_shards_send_one_point_in_time(void **state)
 }
 
 /* During a move, two shards have the same keys. */
-static void a_key_comes_only_from_its_owner(void **state)
+static void download_during_moves(uint64_t delay_ms)
 {
     site_t site;
     client_t client;
@@ -260,12 +260,20 @@ static void a_key_comes_only_from_its_owner(void **state)
     const uint16_t number = shard_led_by(&site, 3, 1)->number;
     move_nodes_apart(&site);
     assert_int_equal(cake_groups_drain(site.test.nodes[3].groups, true), 0);
+    wait_ms(&site.test, delay_ms);
     for (int downloads = 0; cake__shards_own_buckets(consistent_of(&site, 1), number); downloads++) {
         assert_true(downloads < 50);
         request_file(&site, &client, 1);
         assert_int_equal(finish_download(&client), SHARDED_KEYS);
     }
     test_close(&site.test);
+}
+
+/* A key is on two shards for only a part of its move, so the downloads begin at several times. */
+static void a_key_comes_only_from_its_owner(void **state)
+{
+    for (uint64_t delay_ms = 0; delay_ms < 1200; delay_ms += 150)
+        download_during_moves(delay_ms);
 }
 
 static void a_client_may_leave_in_every_phase_of_the_freeze(void **state)

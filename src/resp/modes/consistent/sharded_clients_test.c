@@ -24,27 +24,58 @@ static void assert_popped(client_t *client, test_key_t key, int element)
     assert_heard(client, reply);
 }
 
-static void clients_with_different_keys_pop_in_the_order_in_which_they_blocked(void **state)
+static void pop_in_order(int node, int owner)
 {
     enum { CLIENTS = 4 };
     site_t site;
     client_t clients[CLIENTS], producer;
     open_shards(&site);
     move_nodes_apart(&site);
-    const test_key_t shared = key_on(&site, 1, 0),
-                     others[CLIENTS] = {key_on(&site, 2, 1), shared, key_on(&site, 3, 2), key_on(&site, 1, 3)};
+    const test_key_t shared = key_on(&site, owner, 0),
+                     others[CLIENTS] = {key_on(&site, owner % NODES + 1, 1), shared,
+                                        key_on(&site, (owner + 1) % NODES + 1, 2), key_on(&site, owner, 3)};
     for (int i = 0; i < CLIENTS; i++) {
-        client_open(&clients[i], &site.test.voting.cluster, 1);
+        client_open(&clients[i], &site.test.voting.cluster, node);
         send_line(&clients[i], "BLPOP %s %s 0", others[i].text, shared.text);
         wait_ms(&site.test, 500);
     }
-    client_open(&producer, &site.test.voting.cluster, 1);
+    client_open(&producer, &site.test.voting.cluster, node);
     send_line(&producer, "RPUSH %s 0 1 2 3", shared.text);
     for (int i = 0; i < CLIENTS; i++) {
         assert_popped(&clients[i], shared, i);
         client_close(&clients[i]);
     }
     client_close(&producer);
+    test_close(&site.test);
+}
+
+static void clients_with_different_keys_pop_in_the_order_in_which_they_blocked(void **state)
+{
+    for (int owner = 1; owner <= NODES; owner++)
+        pop_in_order(1, owner);
+}
+
+/* Each run of the script reads other keys, because the counter has changed in between. */
+static void a_read_of_a_busy_counter_finishes_on_slow_links(void **state)
+{
+    site_t site;
+    client_t reader, writer;
+    open_shards(&site);
+    const test_key_t counter = key_on(&site, 3, 0);
+    for (uint32_t from = 1; from <= NODES; from++)
+        cake__world_slow_link(site.test.voting.cluster.world, from, from % NODES + 1, 400 * CAKE_NS_PER_MS);
+    client_open(&reader, &site.test.voting.cluster, 1);
+    client_open(&writer, &site.test.voting.cluster, 3);
+    send_line(&reader,
+              "EVAL \"local n=redis.call('GET',KEYS[1])or 0;for i=1,8 do redis.call('GET',n..i)end;return 7\" 1 %s",
+              counter.text);
+    while (!has_line(&reader)) {
+        send_line(&writer, "INCR %s", counter.text);
+        wait_ms(&site.test, 100);
+    }
+    assert_heard(&reader, ":7\r\n");
+    client_close(&reader);
+    client_close(&writer);
     test_close(&site.test);
 }
 
@@ -175,6 +206,7 @@ static void the_check_finds_undeclared_keys_while_a_node_is_old(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_read_of_a_busy_counter_finishes_on_slow_links),
         cmocka_unit_test(a_function_reaches_all_shards_before_its_reply),
         cmocka_unit_test(the_check_finds_undeclared_keys_while_a_node_is_old),
         cmocka_unit_test(clients_with_different_keys_pop_in_the_order_in_which_they_blocked),

@@ -17,6 +17,7 @@
 
 #define WASTED_PREPARES  2u   /* After so many prepares that did not match, only a matching run is prepared. */
 #define OPTIMISTIC_READS 2u   /* After so many failed validations, a read reserves its keys. */
+#define OPTIMISTIC_PART  8u   /* A read also reserves its keys after this fraction of its timeout. */
 #define LOCKING_READS    4u   /* After so many failed validations, a read locks its keys. */
 #define PATIENT_ROUNDS   8u   /* In this round, a script moves to the shard that gets most of its commands. */
 #define BUNDLE_ROUNDS    32u  /* A bundle gives up after this many rounds. */
@@ -40,6 +41,14 @@ static uint64_t now_ns(const cake__routing_t *route)
 static uint64_t reservation_ms(uint64_t round_ns)
 {
     return RESERVED_MS + 4 * round_ns / CAKE_NS_PER_MS;
+}
+
+/* On slow links, the rounds before PATIENT_ROUNDS could use up the whole time of a read whose keys keep changing. */
+static bool must_reserve_reads(const cake__routing_t *route)
+{
+    const uint64_t timeout_ns = route->consistent->groups->options.timeout_ms * CAKE_NS_PER_MS;
+    return route->hosting.conflicts >= OPTIMISTIC_READS || route->hosting.rounds >= PATIENT_ROUNDS ||
+           (route->hosting.rounds > 1 && now_ns(route) - route->start_ns >= timeout_ns / OPTIMISTIC_PART);
 }
 
 static void note_reservation(cake__hosting_t *hosting, uint16_t shard)
@@ -441,7 +450,7 @@ static void send_calls(cake__routing_t *route)
                                     .protocol = 2,          .keeps_idle_times = item->keeps_idle_times,
                                     .author = item->author, .user = item->user};
         part->envelope.patience_ms = hosting->reserved_ms;
-        if (hosting->report.has_writes || hosting->conflicts >= OPTIMISTIC_READS || hosting->rounds >= PATIENT_ROUNDS)
+        if (hosting->report.has_writes || must_reserve_reads(route))
             ask_for_reservation(part);
         if (hosting->is_prepared && hosting->locks_shards)
             part->envelope.flags |= CAKE__LOCKS_ALL;
@@ -649,7 +658,7 @@ static void run_host(cake__routing_t *route, cake__shard_verb_t verb)
     host->item.suits_replica = false;
     host->envelope.flags |= CAKE__HOSTS;
     host->envelope.patience_ms = hosting->reserved_ms;
-    if (hosting->conflicts >= OPTIMISTIC_READS || hosting->rounds >= PATIENT_ROUNDS)
+    if (must_reserve_reads(route))
         ask_for_reservation(host);
     if (verb == CAKE__VERB_DECIDE)
         cake__coordinator_list_prepared(route, &hosting->transcript);

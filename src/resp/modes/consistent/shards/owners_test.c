@@ -79,6 +79,7 @@ static void a_restarted_node_reaches_other_shards_without_the_registers(void **s
     disaster_t disaster;
     int remote_keys = 0;
     open_disaster(&disaster);
+    assert_int_equal(change_to(&disaster.site.test.voting, 1, "123"), 0);
     lose_nodes(&disaster, 1u << 1 | 1u << 2, true);
     for (int id = 3; id <= NODES; id++) {
         for (int key = 0; key < COUNTERS; key++) {
