@@ -43,8 +43,9 @@ static int check_row(void *arg, const cake_row_t *row)
     tally->ids_sum += is_large ? 0 : cake__lmdb_id_hash(tally->ref.keyspace, row->id.bytes, row->key);
     if (tally->is_opening && !is_large)
         return 0;
-    const int code = is_large ? cake__lmdb_get_row(&tally->ref, row->key, &same)
-                              : cake__lmdb_fetch_row(&tally->ref, &row->id, tally->key, &same);
+    int code = is_large ? cake__lmdb_get_row(&tally->ref, row->key, &same) : 0;
+    if (code == 0)
+        code = cake__lmdb_fetch_row(&tally->ref, &row->id, tally->key, &same);
     if (code == 0 && cake__slice_equal(same.row.key, row->key))
         return 0;
     tally->problem = "a document with a long key cannot be found by its ID";

@@ -20,6 +20,8 @@ static const char *const texts[CAKE__READ_STATEMENTS] = {
     [CAKE__READ_BEGIN] = "BEGIN",
     [CAKE__READ_END] = "COMMIT",
     [CAKE__READ_KEYSPACE] = "SELECT number FROM keyspaces WHERE name = ?1",
+    [CAKE__READ_GET] =
+        ("SELECT hlc, actor, seq, value, " CAKE__SQLITE_CHECKSUM " FROM documents WHERE keyspace = ?1 AND key = ?2"),
     [CAKE__READ_BY_KEY] = (SELECT_ROWS("value") " WHERE keyspace = ?1 AND key = ?2"),
     [CAKE__READ_BY_ID] = (SELECT_ROWS("value") " WHERE keyspace = ?1 AND id = ?2"),
     [CAKE__READ_SCAN] = (SELECT_ROWS("value") " WHERE keyspace = ?1 AND key >= ?2 AND key < ?3 ORDER BY key"),
@@ -247,6 +249,21 @@ static int find(cake_storage_t *storage, cake_slice_t keyspace, int64_t *number,
     return err;
 }
 
+/* The query of a get omits the key and the ID, whose columns would cost more than the checksum. Only the report of a
+ * damaged row needs the ID. */
+static int report_damage(cake__sqlite_lane_t *lane, cake__reader_connection_t *reader, cake_slice_t keyspace,
+                         int64_t number, cake_slice_t key)
+{
+    sqlite3_stmt *statement = reader->statements[CAKE__READ_BY_KEY];
+    cake_row_t row;
+    sqlite3_bind_int64(statement, 1, number);
+    (void)cake__sqlite_bind(statement, 2, key);
+    if (sqlite3_step(statement) == SQLITE_ROW)
+        (void)cake__sqlite_read_row(&lane->storage->verifier, keyspace, statement, true, &row);
+    sqlite3_reset(statement);
+    return CAKE_ECORRUPT;
+}
+
 int cake__sqlite_get(cake_storage_t *storage, cake_slice_t keyspace, cake_slice_t key, cake_doc_t **doc)
 {
     cake__sqlite_lane_t *lane;
@@ -256,17 +273,28 @@ int cake__sqlite_get(cake_storage_t *storage, cake_slice_t keyspace, cake_slice_
     int err = find(storage, keyspace, &number, &lane, &reader);
     if (err != 0)
         return err;
-    sqlite3_stmt *statement = reader->statements[CAKE__READ_BY_KEY];
+    sqlite3_stmt *statement = reader->statements[CAKE__READ_GET];
     sqlite3_bind_int64(statement, 1, number);
     (void)cake__sqlite_bind(statement, 2, key);
     int code = sqlite3_step(statement);
-    cake_row_t row;
-    err = code == SQLITE_ROW ? cake__sqlite_read_row(&lane->storage->verifier, keyspace, statement, true, &row)
-                             : CAKE_ENOTFOUND;
-    if (err == 0 && row.is_tombstone)
-        err = CAKE_ENOTFOUND;
-    else if (err == 0 && (*doc = cake_doc_new(&lane->storage->alloc, key, row.value, row.hlc, row.dot)) == NULL)
-        err = CAKE_ENOMEM;
+    err = CAKE_ENOTFOUND;
+    if (code == SQLITE_ROW) {
+        cake_row_t row = {.key = key,
+                          .hlc = (uint64_t)sqlite3_column_int64(statement, 0),
+                          .is_tombstone = sqlite3_column_type(statement, 3) == SQLITE_NULL};
+        uint64_t checksum;
+        row.dot =
+            (cake_dot_t){(uint64_t)sqlite3_column_int64(statement, 1), (uint64_t)sqlite3_column_int64(statement, 2)};
+        row.value = column_bytes(statement, 3);
+        if (is_out_of_memory(statement))
+            err = CAKE_ENOMEM;
+        else if (!lane->storage->verifier.is_off && cake__sqlite_read_checksum(statement, 4, &checksum) &&
+                 !cake__row_is_intact(keyspace, &row, true, checksum))
+            err = report_damage(lane, reader, keyspace, number, key);
+        else if (!row.is_tombstone)
+            err = (*doc = cake_doc_new(&lane->storage->alloc, key, row.value, row.hlc, row.dot)) == NULL ? CAKE_ENOMEM
+                                                                                                         : 0;
+    }
     if (code != SQLITE_ROW && code != SQLITE_DONE)
         err = cake__sqlite_err(reader->db, code);
     (void)finish(lane, reader, statement, code, err);

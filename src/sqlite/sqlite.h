@@ -45,6 +45,7 @@ typedef enum cake__read_statement {
     CAKE__READ_BEGIN,
     CAKE__READ_END,
     CAKE__READ_KEYSPACE,
+    CAKE__READ_GET,
     CAKE__READ_BY_KEY,
     CAKE__READ_BY_ID,
     CAKE__READ_SCAN,

@@ -19,13 +19,10 @@ uint64_t cake__stored_hash(cake_slice_t bytes, uint64_t seed)
     return XXH3_64bits_withSeed(bytes.len == 0 ? "" : bytes.data, bytes.len, seed);
 }
 
-/* An ID that holds its key is derived from that key, and is not stored. */
 static uint32_t head_checksum(cake_slice_t keyspace, const cake_row_t *row)
 {
     uint64_t seed = cake__mix64(row->hlc) + row->dot.actor;
     seed = cake__stored_hash(keyspace, cake__mix64(seed) + row->dot.seq) + row->is_tombstone;
-    if (!cake_id_holds_key(&row->id))
-        seed = cake__stored_hash(cake__slice(row->id.bytes, sizeof row->id.bytes), seed);
     return (uint32_t)cake__stored_hash(row->key, seed);
 }
 
@@ -48,14 +45,17 @@ uint64_t cake__meta_checksum(cake_slice_t name, cake_slice_t value)
     return cake__stored_hash(value, cake__stored_hash(name, 0));
 }
 
+bool cake__row_is_intact(cake_slice_t keyspace, const cake_row_t *row, bool has_value, uint64_t checksum)
+{
+    return head_checksum(keyspace, row) == checksum >> 32 && (!has_value || value_checksum(row) == (uint32_t)checksum);
+}
+
 int cake__verify_row(cake__verifier_t *verifier, cake_slice_t keyspace, const cake_row_t *row, bool has_value,
                      uint64_t checksum)
 {
-    if (verifier->is_off)
+    if (verifier->is_off || cake__row_is_intact(keyspace, row, has_value, checksum))
         return 0;
-    const bool has_head = head_checksum(keyspace, row) == checksum >> 32;
-    if (has_head && (!has_value || value_checksum(row) == (uint32_t)checksum))
-        return 0;
+    const bool has_head = cake__row_is_intact(keyspace, row, false, checksum);
     const cake__damage_listener_t *listener = atomic_load(&verifier->listener);
     if (listener != NULL)
         listener->fn(listener->arg, keyspace, row);

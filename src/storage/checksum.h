@@ -2,9 +2,10 @@
  *
  *      checksum of a row    head 32 bits | value 32 bits
  *
- * The head covers the keyspace, the key, the ID, the timestamp, the dot and the tombstone flag. A read without values
- * verifies only that half, so a store can load its index without reading large values. A row whose head is intact can
- * be repaired, because the head says which write to fetch from another replica. */
+ * The head covers the keyspace, the key, the timestamp, the dot and the tombstone flag. A read without values verifies
+ * only that half, so a store can load its index without reading large values. A row whose head is intact can be
+ * repaired, because the head says which write to fetch from another replica. The ID needs no checksum, because a backend
+ * compares it with the copy in its index when it opens. */
 #ifndef CAKE_STORAGE_CHECKSUM_H
 #define CAKE_STORAGE_CHECKSUM_H
 
@@ -36,6 +37,7 @@ typedef struct cake__verifier {
     _Atomic(const cake__damage_listener_t *) listener; /* Without a listener, the verifier logs the damage. */
 } cake__verifier_t;
 
+bool cake__row_is_intact(cake_slice_t keyspace, const cake_row_t *row, bool has_value, uint64_t checksum);
 /* Both functions return 0, or report the damage and return CAKE_ECORRUPT. */
 int cake__verify_row(cake__verifier_t *verifier, cake_slice_t keyspace, const cake_row_t *row, bool has_value,
                      uint64_t checksum);
