@@ -520,6 +520,7 @@ def test_verify_tells_of_damage_that_only_sqlite_sees(cluster):
     assert node.run("verify").status == 0
     node.stop()
     lose_half_of_an_index(node.dir / "data" / "store" / "lane-000.sqlite")
+    node.flags = ("--no-checksums",)
     node.start()
     verified = node.ask("POST", "/verify").json()
     assert verified["damaged"] == 1, verified

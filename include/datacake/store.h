@@ -404,7 +404,7 @@ CAKE_API int cake_store_sync(cake_store_t *store);
 CAKE_API int cake_store_sync_cancelable(cake_store_t *store, bool (*is_canceled)(void *arg), void *arg);
 
 /* ---- looking for damage ---------------------------------------------------------------------------------------------
- * cake_store_verify finds damage and mends it. It compares, for each keyspace:
+ * cake_store_verify finds damage and repairs it. It compares, for each keyspace:
  *   this node's storage with what the node knows   Rows that are missing, unknown or of another write are mended from a
  *                                                  replica.
  *   this node with each live replica               Documents may differ although both nodes have seen the same writes,
@@ -417,7 +417,7 @@ CAKE_API int cake_store_sync_cancelable(cake_store_t *store, bool (*is_canceled)
  * finds damage, start the node again without its files; it gets its data from the others.
  *
  * It reads everything on this node, which takes 48 bytes of memory per row of a keyspace, and exchanges 32 bytes per
- * row with each replica. Writes go on meanwhile. Returns 0 also if there is damage: see the report. CAKE_EDEADLK,
+ * row with each replica. Writes continue. Returns 0 also if there is damage: see the report. CAKE_EDEADLK,
  * CAKE_ECLOSED, errors of the storage. Make one call at a time. */
 typedef enum cake_damage_kind {
     CAKE_DAMAGE_MISSING,   /* the node knows the document, but the storage has no row for it */
@@ -444,7 +444,7 @@ typedef struct cake_damage {
 /* A member that is zero has the default. */
 typedef struct cake_verify_options {
     size_t size;
-    bool only_report;                                      /* mends only what any read would */
+    bool only_report;                                      /* repairs only what any read would */
     void (*found)(void *arg, const cake_damage_t *damage); /* on the caller's thread; *damage is valid for the call */
     void *arg;
     /* On the caller's thread, before anything waits. From then on another thread may close the store: that ends the

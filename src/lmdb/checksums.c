@@ -26,7 +26,7 @@ int cake__lmdb_put_meta(MDB_txn *txn, MDB_dbi metas, uint32_t version, cake_slic
     const size_t checksum_bytes = version > CAKE__LMDB_PLAIN ? CAKE__CHECKSUM_BYTES : 0;
     MDB_val key = cake__val(name.data, name.len), stored = cake__val(NULL, value.len + checksum_bytes);
     const int code = mdb_put(txn, metas, &key, &stored, MDB_RESERVE);
-    if (code == 0 && value.len > 0)
+    if (code == 0 && value.data != NULL)
         memcpy(stored.mv_data, value.data, value.len);
     if (code == 0 && checksum_bytes > 0)
         cake__store_le((uint8_t *)stored.mv_data + value.len, cake__meta_checksum(name, value), CAKE__CHECKSUM_BYTES);

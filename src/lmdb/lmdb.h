@@ -36,8 +36,8 @@
 #include "storage/checksum.h"
 #include "storage/storage.h"
 
-#define CAKE__LMDB_VERSION    4u
-#define CAKE__LMDB_PLAIN      3u /* without checksums; 1: without late-0 and late-1; 2: ids held keys of up to 15 bytes */
+#define CAKE__LMDB_VERSION    4u /* 1: without late-0 and late-1; 2: ids held keys of up to 15 bytes only */
+#define CAKE__LMDB_PLAIN      3u /* This is the last version without checksums. */
 #define CAKE__LMDB_MAP_BYTES  (UINT64_C(1) << 30) /* where a process has little address space; else 64 times as much */
 #define CAKE__LMDB_DIRECT_MAX 507u /* The record of a key of this many bytes or more is in the table `large`. */
 #define CAKE__LMDB_READERS    256u
@@ -190,7 +190,7 @@ int cake__lmdb_make(const char *dir, const char *path, unsigned lane, unsigned l
 
 /* Opens a file read-only while another process may write to it. Sets *lanes to the number of lanes. */
 int cake__lmdb_open_for_copy(const char *path, MDB_env **env, unsigned *lanes, const cake_log_t *log);
-/* Verifies a copy, and marks CAKE_JOINED_META in it, if it is there; a code of LMDB */
+/* Verifies a copy, and marks its CAKE_JOINED_META if that exists. Returns a code of LMDB. */
 int cake__lmdb_mark_copy(const char *path, cake__verifier_t *verifier);
 
 /* Opens the lane's file and checks that it is this lane, of *lanes in all. 0: *lanes is set to their number. After an

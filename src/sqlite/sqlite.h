@@ -317,7 +317,7 @@ void cake__sqlite_bind_checksum(sqlite3_stmt *statement, int at, uint64_t checks
 bool cake__sqlite_read_checksum(sqlite3_stmt *statement, int at, uint64_t *out);
 int cake__sqlite_has_checksums(sqlite3 *db, bool *out);
 int cake__sqlite_add_checksums(sqlite3 *db, const cake_log_t *log);
-/* Returns CAKE_ECORRUPT if a meta is damaged, or if an index would hide a row. The function reads no document's value. */
+/* Returns CAKE_ECORRUPT if a meta is damaged, or if an index would hide a row. The function reads no values. */
 int cake__sqlite_check_structure(cake__sqlite_lane_t *lane);
 /* Reads all rows and metas. The file may be of an older version. */
 int cake__sqlite_verify_checksums(sqlite3 *db, cake__verifier_t *verifier);

@@ -4,8 +4,8 @@
  *
  * The head covers the keyspace, the key, the timestamp, the dot and the tombstone flag. A read without values verifies
  * only that half, so a store can load its index without reading large values. A row whose head is intact can be
- * repaired, because the head says which write to fetch from another replica. The ID needs no checksum, because a backend
- * compares it with the copy in its index when it opens. */
+ * repaired, because the head says which write to fetch from another replica. The ID needs no checksum, because a
+ * backend compares it with the copy in its index when it opens. */
 #ifndef CAKE_STORAGE_CHECKSUM_H
 #define CAKE_STORAGE_CHECKSUM_H
 
@@ -43,8 +43,9 @@ int cake__verify_row(cake__verifier_t *verifier, cake_slice_t keyspace, const ca
                      uint64_t checksum);
 int cake__verify_meta(const cake__verifier_t *verifier, cake_slice_t name, cake_slice_t value, uint64_t checksum);
 
-/* Gives a backend a listener, which must live until it is replaced by NULL, or the backend is closed. Like the question of space.h, the request is
- * a call of `metas` with a reserved prefix, so wrappers pass it on, and other backends ignore it. */
+/* Gives a backend a listener, which must live until it is replaced by NULL, or the backend is closed. Like the question
+ * of space.h, the request is a call of `metas` with a reserved prefix, so wrappers pass it on, and other backends
+ * ignore it. */
 int cake__storage_listen(cake_storage_t *storage, const cake__damage_listener_t *listener);
 /* Returns whether the prefix is such a request. If it is, the verifier gets the listener. */
 bool cake__verifier_accept(cake__verifier_t *verifier, cake_slice_t prefix);

@@ -21,6 +21,9 @@ ALLOW = Change("server_test.py", '"GET, HEAD, PUT, POST, DELETE"', '"GET, HEAD, 
                "the Allow header omitted PATCH")
 MAX_VALUE = Change("server_test.py", '"--max-value-mib", "47"), 2, "46"', '"--max-value-mib", "513"), 2, "512"',
                    "--max-value-mib accepts up to 512")
+DAMAGED_INDEX = Change("storage_test.py", '"lane-000.sqlite")\n    node.start()\n    verified',
+                       '"lane-000.sqlite")\n    node.flags = ("--no-checksums",)\n    node.start()\n    verified',
+                       "a node served a file whose damaged index hid half of its documents")
 
 
 def announce_redis_port(file: str) -> Change:
@@ -39,6 +42,7 @@ def allow_binary_keys(files_test: str) -> list[Change]:
 
 
 CHANGED_SINCE_0_1_0: list[Change] = [
+    DAMAGED_INDEX,
     ALLOW,
     MAX_VALUE,
     Change(
@@ -110,6 +114,7 @@ CHANGED_SINCE_0_1_0: list[Change] = [
 
 
 CHANGED_SINCE_0_2_0: list[Change] = [
+    DAMAGED_INDEX,
     *allow_binary_keys("files_test.py"),
     ALLOW,
     MAX_VALUE,
@@ -148,6 +153,7 @@ CHANGED_SINCE_0_2_0: list[Change] = [
 
 
 CHANGED_SINCE_0_3_0: list[Change] = [
+    DAMAGED_INDEX,
     announce_redis_port("consistent_server_test.py"),
     *allow_binary_keys("files_test.py"),
     MAX_VALUE,
@@ -187,6 +193,7 @@ CHANGED_SINCE_0_3_0: list[Change] = [
 ACROSS_SLOTS = "a sharded database now runs commands and scripts across slots"
 
 CHANGED_SINCE_0_4_0: list[Change] = [
+    DAMAGED_INDEX,
     announce_redis_port("redis/consistent_server_test.py"),
     Change(
         "redis/sharded_keyspace_test.py",
@@ -254,7 +261,7 @@ CHANGED_SINCE_0_4_0: list[Change] = [
            "__context__, asyncio.CancelledError", "asyncio.timeout sets no cause in the Python 3.11.2 of Debian 12"),
 ]
 
-CHANGED_SINCE_0_5_0: list[Change] = [announce_redis_port("redis/consistent_server_test.py")]
+CHANGED_SINCE_0_5_0: list[Change] = [DAMAGED_INDEX, announce_redis_port("redis/consistent_server_test.py")]
 
 CHANGES = {"0.1.0": CHANGED_SINCE_0_1_0, "0.2.0": CHANGED_SINCE_0_2_0, "0.3.0": CHANGED_SINCE_0_3_0,
            "0.4.0": CHANGED_SINCE_0_4_0, "0.5.0": CHANGED_SINCE_0_5_0}

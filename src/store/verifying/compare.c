@@ -8,7 +8,7 @@
  *                                                  CAKE_EBUSY while a wipe may have to take it
  *     VALUES   id...                       answer  hail, (version u64, value u64) for the first ids (values.h)
  *
- * A bound is a context (verify_peers.c). Version 0.4.0 rejects a request that has one, and version 0.5.0 rejects VALUES.
+ * A bound is a context (verify_peers.c). Version 0.4.0 rejects a request that has one. VALUES requires version 0.6.0.
  *
  * Sets are walked through in pieces, each in a turn of the loop of its own. */
 #include "store/documents/expiry.h"
