@@ -73,7 +73,7 @@ def read_lmdb(path):
         keyspaces = {}
         for key, record in each(library, transaction, b"rows"):
             actor, seq = (int.from_bytes(record[at:at + 8], "little") for at in (10, 18))
-            row = Row(key[4:], record[26:42] if record[1] & 1 else None, actor, seq, record[0] != 0)
+            row = Row(key[4:], record[26 + 2 * (record[1] & 4):][:16] if record[1] & 1 else None, actor, seq, record[0] & 0x7f != 0)
             keyspaces.setdefault(names[int.from_bytes(key[:4], "big")], []).append(row)
         return keyspaces
     finally:

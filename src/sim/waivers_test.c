@@ -6,6 +6,7 @@
 
 #include <cmocka.h>
 
+#include "node/identity_state.h"
 #include "sim/waivers.h"
 #include "sim/workloads/groups.h"
 #include "store/replicas/settle.h"
@@ -16,6 +17,7 @@ typedef struct fixture {
     cake__trial_t trial;
     cake_sim_result_t result;
     cake__trial_node_t nodes[NODES];
+    cake_node_t node;
     cake_store_t store;
     cake__settling_t settling;
     struct cake__trial_groups groups;
@@ -33,6 +35,7 @@ static int set_up(void **state)
     trial->workload.name = "test";
     fixture->store.is_joined = fixture->settling.is_settled[CAKE__EVERYWHERE] = true;
     fixture->store.settling = &fixture->settling;
+    fixture->store.node = &fixture->node;
     for (uint16_t i = 0; i < NODES; i++) {
         fixture->nodes[i] = (cake__trial_node_t){.trial = trial, .id = i + 1, .state = CAKE__IS_UP};
         fixture->nodes[i].host = cake__world_add_host(trial->world);

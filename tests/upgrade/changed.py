@@ -3,8 +3,8 @@
 
 TREE is a copy of the released source, which this script edits. Behavior that programs may rely on never changes. A
 test may change only where it expects a wrong result, a limit that has been raised, or a text that is meant for
-people, or where it replaces a private function or depends on a version of Python. The reworded texts are listed in
-reworded.tsv, as a file name, the text in the released test, and its replacement."""
+people, or where it replaces a private function, decodes a storage file, or depends on a version of Python. The reworded
+texts are listed in reworded.tsv, as a file name, the text in the released test, and its replacement."""
 import pathlib
 import sys
 from typing import NamedTuple
@@ -24,6 +24,9 @@ MAX_VALUE = Change("server_test.py", '"--max-value-mib", "47"), 2, "46"', '"--ma
 DAMAGED_INDEX = Change("storage_test.py", '"lane-000.sqlite")\n    node.start()\n    verified',
                        '"lane-000.sqlite")\n    node.flags = ("--no-checksums",)\n    node.start()\n    verified',
                        "a node served a file whose damaged index hid half of its documents")
+LMDB_RECORDS = Change("storage_test_files.py", "record[26:42] if record[1] & 1 else None, actor, seq, record[0] != 0",
+                      "record[26 + 2 * (record[1] & 4):][:16] if record[1] & 1 else None, actor, seq, record[0] & 0x7f != 0",
+                      "the records of LMDB format 4 have checksums")
 
 
 def announce_redis_port(file: str) -> Change:
@@ -43,6 +46,7 @@ def allow_binary_keys(files_test: str) -> list[Change]:
 
 CHANGED_SINCE_0_1_0: list[Change] = [
     DAMAGED_INDEX,
+    LMDB_RECORDS,
     ALLOW,
     MAX_VALUE,
     Change(
@@ -115,6 +119,7 @@ CHANGED_SINCE_0_1_0: list[Change] = [
 
 CHANGED_SINCE_0_2_0: list[Change] = [
     DAMAGED_INDEX,
+    LMDB_RECORDS,
     *allow_binary_keys("files_test.py"),
     ALLOW,
     MAX_VALUE,
@@ -154,6 +159,7 @@ CHANGED_SINCE_0_2_0: list[Change] = [
 
 CHANGED_SINCE_0_3_0: list[Change] = [
     DAMAGED_INDEX,
+    LMDB_RECORDS,
     announce_redis_port("consistent_server_test.py"),
     *allow_binary_keys("files_test.py"),
     MAX_VALUE,
@@ -194,6 +200,7 @@ ACROSS_SLOTS = "a sharded database now runs commands and scripts across slots"
 
 CHANGED_SINCE_0_4_0: list[Change] = [
     DAMAGED_INDEX,
+    LMDB_RECORDS,
     announce_redis_port("redis/consistent_server_test.py"),
     Change(
         "redis/sharded_keyspace_test.py",
@@ -261,7 +268,7 @@ CHANGED_SINCE_0_4_0: list[Change] = [
            "__context__, asyncio.CancelledError", "asyncio.timeout sets no cause in the Python 3.11.2 of Debian 12"),
 ]
 
-CHANGED_SINCE_0_5_0: list[Change] = [DAMAGED_INDEX, announce_redis_port("redis/consistent_server_test.py")]
+CHANGED_SINCE_0_5_0: list[Change] = [DAMAGED_INDEX, LMDB_RECORDS, announce_redis_port("redis/consistent_server_test.py")]
 
 CHANGES = {"0.1.0": CHANGED_SINCE_0_1_0, "0.2.0": CHANGED_SINCE_0_2_0, "0.3.0": CHANGED_SINCE_0_3_0,
            "0.4.0": CHANGED_SINCE_0_4_0, "0.5.0": CHANGED_SINCE_0_5_0}
