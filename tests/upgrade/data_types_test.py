@@ -165,6 +165,8 @@ def open_stored_data(cluster, storage):
     assert_same(read_everything(node.start(), marks), expected, "after the upgrade")
     for turn, (end, program) in enumerate([(node.stop, RELEASED), (node.kill, DATACAKE), (node.stop, DATACAKE)]):
         end()
+        if program == RELEASED:
+            remove_lmdb_checksums(node)
         node.program = program
         assert_same(read_everything(node.start(), marks), expected, f"{program} after {end.__name__}")
         marks.append(f"turn{turn}")
