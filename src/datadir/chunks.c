@@ -77,7 +77,8 @@ int cake__chunks_add(cake__chunk_sink_t *sink, cake_slice_t chunk)
 }
 
 /* The Python package of version 0.4.0 kept the chunks as rows of a storage backend, as cake_backup does.
- * A damaged database could crash the process, so its checksum is verified first. */
+ * A damaged database could crash the process, so its checksum is verified first. Adding checksums to the rows would
+ * change the file. */
 static int add_rows(cake__chunk_sink_t *sink)
 {
     char path[CAKE__BACKUP_PATH_MAX];
@@ -92,7 +93,8 @@ static int add_rows(cake__chunk_sink_t *sink)
     if ((err = cake__manifest_read_owner(sink->from, &owner)) != 0)
         return cake__report(&sink->reporter, err, "cannot read %s/" CAKE__MANIFEST_PYTHON ": %s", sink->from,
                             cake_strerror(err));
-    if ((err = cake__open_backend((cake__backend_options_t){.kind = owner.storage}, path, &storage)) != 0)
+    const cake__backend_options_t unchanging = {.kind = owner.storage, .omits_checksums = true};
+    if ((err = cake__open_backend(unchanging, path, &storage)) != 0)
         return cake__report(&sink->reporter, CAKE_EIO, "cannot open %s: %s; that directory must be writable", path,
                             cake_strerror(err));
     while (err == 0 && result == 0 && !sink->checked.is_complete) {

@@ -33,7 +33,7 @@ bool cake__sqlite_read_checksum(sqlite3_stmt *statement, int at, uint64_t *out)
            sqlite3_column_type(statement, at + 1) != SQLITE_NULL;
 }
 
-int cake__sqlite_has_checksums(sqlite3 *db, bool *out)
+static int find_columns(sqlite3 *db, bool *out)
 {
     int64_t count = 0;
     const int err =
@@ -44,11 +44,25 @@ int cake__sqlite_has_checksums(sqlite3 *db, bool *out)
 
 int cake__sqlite_add_checksums(sqlite3 *db, const cake_log_t *log)
 {
-    bool has_checksums;
-    int err = cake__sqlite_has_checksums(db, &has_checksums);
-    if (err == 0 && !has_checksums && (err = cake__sqlite_exec(db, add_columns, log)) != 0)
+    const int err = cake__sqlite_exec(db, add_columns, log);
+    if (err != 0)
         (void)sqlite3_exec(db, "ROLLBACK", NULL, NULL, NULL);
     return err;
+}
+
+int cake__sqlite_start_checksums(cake__sqlite_lane_t *lane)
+{
+    const cake_log_t *log = &lane->storage->log;
+    int err = find_columns(lane->db, &lane->has_checksums);
+    if (err != 0 || lane->has_checksums || lane->storage->verifier.is_off)
+        return err;
+    err = cake__sqlite_add_checksums(lane->db, log);
+    lane->has_checksums = err == 0;
+    if (err != CAKE_ENOSPC)
+        return err;
+    cake__log(log, CAKE_LOG_WARN, "%s gets no checksums, because the disk is full; free some space, and restart",
+              lane->path);
+    return 0;
 }
 
 static cake_slice_t value_bytes(sqlite3_value *value)
@@ -138,7 +152,7 @@ int cake__sqlite_verify_checksums(sqlite3 *db, cake__verifier_t *verifier)
         "SELECT " CAKE__SQLITE_ROW_COLUMNS ", value, " CAKE__SQLITE_CHECKSUM ", name FROM documents"
         " CROSS JOIN keyspaces ON number = keyspace";
     bool has_checksums = false;
-    int err = verifier->is_off ? 0 : cake__sqlite_has_checksums(db, &has_checksums);
+    int err = verifier->is_off ? 0 : find_columns(db, &has_checksums);
     if (err != 0 || !has_checksums)
         return err;
     err = verify_each(db, documents, verifier, verify_document);

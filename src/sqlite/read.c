@@ -13,28 +13,32 @@
 #define READER_CACHE_KIB "16384"
 #define BOUND_MAX        512 /* above every key and meta name: that many bytes of 0xff */
 
-#define SELECT_ROWS(value) "SELECT " CAKE__SQLITE_ROW_COLUMNS ", " value ", " CAKE__SQLITE_CHECKSUM " FROM documents"
-#define WITHOUT_VALUE      "CASE WHEN value IS NOT NULL THEN x'' END"
+#define SELECT_ROWS(value, checksum) "SELECT " CAKE__SQLITE_ROW_COLUMNS ", " value ", " checksum " FROM documents"
+#define WITHOUT_VALUE                "CASE WHEN value IS NOT NULL THEN x'' END"
 
-static const char *const texts[CAKE__READ_STATEMENTS] = {
-    [CAKE__READ_BEGIN] = "BEGIN",
-    [CAKE__READ_END] = "COMMIT",
-    [CAKE__READ_KEYSPACE] = "SELECT number FROM keyspaces WHERE name = ?1",
-    [CAKE__READ_GET] =
-        ("SELECT hlc, actor, seq, value, " CAKE__SQLITE_CHECKSUM " FROM documents WHERE keyspace = ?1 AND key = ?2"),
-    [CAKE__READ_BY_KEY] = (SELECT_ROWS("value") " WHERE keyspace = ?1 AND key = ?2"),
-    [CAKE__READ_BY_ID] = (SELECT_ROWS("value") " WHERE keyspace = ?1 AND id = ?2"),
-    [CAKE__READ_SCAN] = (SELECT_ROWS("value") " WHERE keyspace = ?1 AND key >= ?2 AND key < ?3 ORDER BY key"),
-    [CAKE__READ_SCAN_KEYS] =
-        (SELECT_ROWS(WITHOUT_VALUE) " WHERE keyspace = ?1 AND key >= ?2 AND key < ?3 ORDER BY key"),
-    [CAKE__READ_COUNT] =
-        ("WITH most (n) AS (SELECT coalesce(max(rowid) - (SELECT min(rowid) FROM documents) + 1, 0) / 8"
-         " FROM documents) SELECT count(*), n FROM most,"
-         " (SELECT 1 FROM documents WHERE keyspace = ?1 LIMIT (SELECT n + 1 FROM most))"),
-    [CAKE__READ_METADATA] = (SELECT_ROWS(WITHOUT_VALUE) " WHERE keyspace = ?1"),
-    [CAKE__READ_METADATA_ALL] = (SELECT_ROWS(WITHOUT_VALUE) " NOT INDEXED WHERE keyspace = ?1"),
-    [CAKE__READ_METAS] = ("SELECT name, value, " CAKE__SQLITE_CHECKSUM " FROM metas WHERE name >= ?1 AND name < ?2"),
-};
+#define TEXTS(checksum)                                                                                                \
+    {                                                                                                                  \
+        [CAKE__READ_BEGIN] = "BEGIN", [CAKE__READ_END] = "COMMIT",                                                     \
+        [CAKE__READ_KEYSPACE] = "SELECT number FROM keyspaces WHERE name = ?1",                                        \
+        [CAKE__READ_GET] =                                                                                             \
+            ("SELECT hlc, actor, seq, value, " checksum " FROM documents WHERE keyspace = ?1 AND key = ?2"),           \
+        [CAKE__READ_BY_KEY] = (SELECT_ROWS("value", checksum) " WHERE keyspace = ?1 AND key = ?2"),                    \
+        [CAKE__READ_BY_ID] = (SELECT_ROWS("value", checksum) " WHERE keyspace = ?1 AND id = ?2"),                      \
+        [CAKE__READ_SCAN] =                                                                                            \
+            (SELECT_ROWS("value", checksum) " WHERE keyspace = ?1 AND key >= ?2 AND key < ?3 ORDER BY key"),           \
+        [CAKE__READ_SCAN_KEYS] =                                                                                       \
+            (SELECT_ROWS(WITHOUT_VALUE, checksum) " WHERE keyspace = ?1 AND key >= ?2 AND key < ?3 ORDER BY key"),     \
+        [CAKE__READ_COUNT] =                                                                                           \
+            ("WITH most (n) AS (SELECT coalesce(max(rowid) - (SELECT min(rowid) FROM documents) + 1, 0) / 8"           \
+             " FROM documents) SELECT count(*), n FROM most,"                                                          \
+             " (SELECT 1 FROM documents WHERE keyspace = ?1 LIMIT (SELECT n + 1 FROM most))"),                         \
+        [CAKE__READ_METADATA] = (SELECT_ROWS(WITHOUT_VALUE, checksum) " WHERE keyspace = ?1"),                         \
+        [CAKE__READ_METADATA_ALL] = (SELECT_ROWS(WITHOUT_VALUE, checksum) " NOT INDEXED WHERE keyspace = ?1"),         \
+        [CAKE__READ_METAS] = ("SELECT name, value, " checksum " FROM metas WHERE name >= ?1 AND name < ?2"),           \
+    }
+
+static const char *const texts[CAKE__READ_STATEMENTS] = TEXTS(CAKE__SQLITE_CHECKSUM);
+static const char *const plain_texts[CAKE__READ_STATEMENTS] = TEXTS("NULL, NULL");
 
 /* ---- the pool ---------------------------------------------------------------------------------------------------- */
 
@@ -98,7 +102,8 @@ static int open_reader(cake__sqlite_lane_t *lane, cake__reader_connection_t **ou
         err = cake__sqlite_exec(
             reader->db, "PRAGMA query_only = ON; PRAGMA mmap_size = 0; PRAGMA cache_size = -" READER_CACHE_KIB, log);
     if (err == 0)
-        err = cake__sqlite_prepare(reader->db, texts, CAKE__READ_STATEMENTS, reader->statements, log);
+        err = cake__sqlite_prepare(reader->db, lane->has_checksums ? texts : plain_texts, CAKE__READ_STATEMENTS,
+                                   reader->statements, log);
     if (err != 0) {
         close_reader(lane, reader);
         return err;

@@ -263,7 +263,7 @@ static int start_lane(cake__sqlite_t *sqlite, unsigned number, bool shrinks)
     const cake__sqlite_way_t way = cake__sqlite_way(sqlite);
     int err = cake__sqlite_migrate(lane->db, lane->path, &way);
     if (err == 0)
-        err = cake__sqlite_add_checksums(lane->db, way.log);
+        err = cake__sqlite_start_checksums(lane);
     if (err == 0)
         err = cake__sqlite_writer_open(lane);
     if (err == 0 && !sqlite->verifier.is_off)

@@ -149,6 +149,7 @@ typedef struct cake__sqlite_lane {
     cake__sqlite_count_t count;
     cake__reserve_t reserve;
     bool has_auto_vacuum;
+    bool has_checksums; /* The file has the columns for checksums. */
     cake__shrinker_t shrinker;
     cake__sqlite_shrink_t shrink;
     cake__sqlite_holes_t holes;
@@ -315,8 +316,9 @@ void cake__sqlite_count_remove(const char *database); /* Call this before creati
 /* Both functions use two parameters or columns. The second one returns false if the row has no checksum. */
 void cake__sqlite_bind_checksum(sqlite3_stmt *statement, int at, uint64_t checksum);
 bool cake__sqlite_read_checksum(sqlite3_stmt *statement, int at, uint64_t *out);
-int cake__sqlite_has_checksums(sqlite3 *db, bool *out);
 int cake__sqlite_add_checksums(sqlite3 *db, const cake_log_t *log);
+/* Sets lane->has_checksums. An older file gets the columns, unless checksums are off or the disk is full. */
+int cake__sqlite_start_checksums(cake__sqlite_lane_t *lane);
 /* Returns CAKE_ECORRUPT if a meta is damaged, or if an index would hide a row. The function reads no values. */
 int cake__sqlite_check_structure(cake__sqlite_lane_t *lane);
 /* Reads all rows and metas. The file may be of an older version. */

@@ -20,22 +20,36 @@
 #define DEFAULT_CACHE_MIB  64u
 #define CACHE_MIB_MAX      (1u << 20)
 
+#define INSERT_ROW "INSERT INTO documents (keyspace, key, hlc, actor, seq, id, value"
+#define OR_UPDATE                                                                                                      \
+    " ON CONFLICT (keyspace, key) DO UPDATE SET"                                                                       \
+    " hlc = excluded.hlc, actor = excluded.actor, seq = excluded.seq, value = excluded.value"
+
 static const char *const texts[CAKE__WRITE_STATEMENTS] = {
     [CAKE__WRITE_STAY] = "SELECT number FROM lane",
     [CAKE__WRITE_BEGIN] = "BEGIN IMMEDIATE",
     [CAKE__WRITE_COMMIT] = "COMMIT",
     [CAKE__WRITE_ROLLBACK] = "ROLLBACK",
     [CAKE__WRITE_TOUCH] = "UPDATE lane SET rowid = -rowid",
-    [CAKE__WRITE_ROW] = ("INSERT INTO documents (keyspace, key, hlc, actor, seq, id, value, " CAKE__SQLITE_CHECKSUM ")"
-                         " VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9) ON CONFLICT (keyspace, key) DO UPDATE SET"
-                         " hlc = excluded.hlc, actor = excluded.actor, seq = excluded.seq, value = excluded.value,"
-                         " checksum_high = excluded.checksum_high, checksum_low = excluded.checksum_low"),
+    [CAKE__WRITE_ROW] = (INSERT_ROW ", " CAKE__SQLITE_CHECKSUM ") VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9)" OR_UPDATE
+                                    ", checksum_high = excluded.checksum_high, checksum_low = excluded.checksum_low"),
     [CAKE__WRITE_ERASE_KEY] = "DELETE FROM documents WHERE keyspace = ?1 AND key = ?2",
     [CAKE__WRITE_ERASE_ID] = "DELETE FROM documents WHERE keyspace = ?1 AND id = ?2",
     [CAKE__WRITE_KEYSPACE] = "INSERT INTO keyspaces (name) VALUES (?1)",
     [CAKE__WRITE_META] = ("REPLACE INTO metas (name, value, " CAKE__SQLITE_CHECKSUM ") VALUES (?1, ?2, ?3, ?4)"),
     [CAKE__WRITE_META_REMOVAL] = "DELETE FROM metas WHERE name = ?1",
 };
+
+static int prepare_statements(cake__sqlite_lane_t *lane)
+{
+    const char *chosen[CAKE__WRITE_STATEMENTS];
+    memcpy(chosen, texts, sizeof chosen);
+    if (!lane->has_checksums) {
+        chosen[CAKE__WRITE_ROW] = INSERT_ROW ") VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7)" OR_UPDATE;
+        chosen[CAKE__WRITE_META] = "REPLACE INTO metas (name, value) VALUES (?1, ?2)";
+    }
+    return cake__sqlite_prepare(lane->db, chosen, CAKE__WRITE_STATEMENTS, lane->statements, &lane->storage->log);
+}
 
 /* Steps a statement, which then stays at its row, if it has one. */
 static int advance(cake__sqlite_lane_t *lane, cake__write_statement_t which)
@@ -87,7 +101,7 @@ static int put(cake__sqlite_lane_t *lane, int64_t keyspace, const cake_write_t *
         sqlite3_bind_null(statement, 6);
     else
         (void)cake__sqlite_bind(statement, 6, cake__slice(write->id.bytes, sizeof write->id.bytes));
-    if (!lane->storage->verifier.is_off)
+    if (lane->has_checksums && !lane->storage->verifier.is_off)
         cake__sqlite_bind_checksum(statement, 8, cake__write_checksum(write));
     int err = 0; /* a value that SQLite was built not to take must not become a tombstone */
     if (write->kind == CAKE_WRITE_TOMBSTONE)
@@ -133,7 +147,7 @@ static int write_metas(cake__sqlite_lane_t *lane, const cake_batch_t *batch)
         int err = cake__sqlite_bind(lane->statements[which], 1, meta->name);
         if (err == 0 && !is_removal)
             err = cake__sqlite_bind(lane->statements[which], 2, meta->value);
-        if (!is_removal && !lane->storage->verifier.is_off)
+        if (!is_removal && lane->has_checksums && !lane->storage->verifier.is_off)
             cake__sqlite_bind_checksum(lane->statements[which], 3, cake__meta_checksum(meta->name, meta->value));
         if (err == 0)
             err = step(lane, which);
@@ -364,7 +378,7 @@ int cake__sqlite_writer_open(cake__sqlite_lane_t *lane)
     if (err == 0)
         err = cake__sqlite_count_open(lane);
     if (err == 0)
-        err = cake__sqlite_prepare(lane->db, texts, CAKE__WRITE_STATEMENTS, lane->statements, log);
+        err = prepare_statements(lane);
     lane->checkpoint_at = lane->storage->checkpoint_pages;
     sqlite3_wal_hook(lane->db, note_wal_pages, lane);
     if (err == 0)
