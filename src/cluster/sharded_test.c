@@ -4,6 +4,7 @@
 #include <stdlib.h>
 
 #include "base/random.h"
+#include "cluster/imposed_layout_test.h"
 #include "store/documents/keyspace.h"
 #include "store/sharding/forward.h"
 #include "store/sharding/poll.h"
@@ -455,59 +456,6 @@ static void the_refusal_of_an_earlier_attempt_causes_no_further_attempt(void **s
 
 /* ---- The rules of moves, with a test in place of the planner ---- */
 
-static void open_without_planner(voting_t *voting)
-{
-    sharded_open(voting, 4, 1, 3, NULL);
-    for (int id = 1; id <= 4; id++)
-        assert_int_equal(cake_registers_close(voting->nodes[id].registers), 0);
-}
-
-typedef struct {
-    cake_store_t *store;
-    cake_slice_t bytes;
-    const char *method;
-} message_t;
-
-static int adopt_plan(void *arg)
-{
-    const message_t *message = arg;
-    return cake__plan_adopt(message->store, message->bytes);
-}
-
-/* Tells the nodes a new layout of the only shard. All strings consist of node IDs. */
-static void impose(voting_t *voting, const char *nodes, cake__move_phase_t phase, const char *current, const char *next,
-                   const char *former)
-{
-    cake__layout_t layout = {.phase = phase};
-    for (int id = 1; id <= 4; id++) {
-        const cake__store_sharding_t *sharding = store_at(voting, id)->sharding;
-        const uint8_t flags = (strchr(current, '0' + id) != NULL ? CAKE__MEMBER_CURRENT : 0) |
-                              (strchr(next, '0' + id) != NULL ? CAKE__MEMBER_NEXT : 0);
-        if (flags != 0 || strchr(former, '0' + id) != NULL)
-            layout.members[layout.count++] =
-                (cake__shard_member_t){sharding->disk, sharding->zone, (uint16_t)id, flags};
-        layout.epoch = cake__max_u64(layout.epoch, sharding->version + 1);
-    }
-    const cake__store_plan_t plan = {layout.epoch, &sharded_at(voting, 1)->definition, 1, &layout, 1};
-    cake__buf_t bytes = {.alloc = &cake__libc_alloc};
-    cake__store_plan_encode(&plan, &bytes);
-    for (; *nodes != '\0'; nodes++) {
-        message_t message = {.store = store_at(voting, *nodes - '0'), .bytes = cake__buf_slice(&bytes)};
-        assert_int_equal(cake__store_run(message.store, adopt_plan, &message), 0);
-    }
-    cake__buf_free(&bytes);
-}
-
-/* Separates these nodes from the other nodes, and repairs all other links. */
-static void split_off(voting_t *voting, const char *nodes)
-{
-    for (int a = 1; a <= 4; a++) {
-        for (int b = 1; b < a; b++)
-            cake__world_cut_both(voting->cluster.world, (uint32_t)a, (uint32_t)b,
-                                 (strchr(nodes, '0' + a) == NULL) != (strchr(nodes, '0' + b) == NULL));
-    }
-}
-
 static void the_joint_phase_requires_both_majorities(void **state)
 {
     for (int id = 1; id <= 3; id += 2) {
@@ -533,7 +481,7 @@ static void a_response_under_a_newer_plan_does_not_count(void **state)
     impose(&voting, "1234", CAKE__SHARD_STABLE, "123", "", "");
     assert_int_equal(put_text(&voting.cluster, 1, "key", "old", CAKE_ALL), 0);
     split_off(&voting, "12");
-    store_at(&voting, 1)->sharding->is_fetching = true; /* The plan is slow to arrive. */
+    store_at(&voting, 1)->sharding->next_fetch_ns = CAKE_NEVER; /* The plan is slow to arrive. */
     impose(&voting, "234", CAKE__SHARD_STABLE, "234", "", "1");
     assert_int_equal(put_text(&voting.cluster, 1, "key", "new", CAKE_QUORUM), CAKE_ECONSISTENCY);
     voting_close(&voting);
@@ -600,7 +548,7 @@ static void purges_wait_for_new_and_former_replicas_of_the_newest_epoch(void **s
         open_without_planner(&voting);
         impose(&voting, "1234", CAKE__SHARD_STABLE, "12", "", "");
         assert_int_equal(put_text(&voting.cluster, 1, "key", "v", CAKE_ALL), 0);
-        store_at(&voting, 1)->sharding->is_fetching = true;
+        store_at(&voting, 1)->sharding->next_fetch_ns = CAKE_NEVER;
         impose(&voting, "234", CAKE__SHARD_COPYING, "12", "23", "");
         pass_ms(&voting, 1000);
         assert_int_equal(stats_at(&voting, 3).live, 1);
@@ -610,7 +558,7 @@ static void purges_wait_for_new_and_former_replicas_of_the_newest_epoch(void **s
         assert_int_equal(cake_store_del(store_at(&voting, 2), "ks", cake_key_str("key"), CAKE_ALL), 0);
         pass_ms(&voting, 20000);
         assert_int_equal(stats_at(&voting, 1).tombstones, 1);
-        store_at(&voting, 1)->sharding->is_fetching = false;
+        store_at(&voting, 1)->sharding->next_fetch_ns = 0;
         pass_ms(&voting, 20000);
         assert_int_equal(stats_at(&voting, 1).tombstones + stats_at(&voting, 2).tombstones, 2);
         voting_close(&voting);

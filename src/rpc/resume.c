@@ -8,6 +8,8 @@
 /* A connection or a connection attempt is suspected of being stuck after this time without progress. The time exceeds
  * the minimum retransmission timeout of Linux (200 ms), so that one lost segment does not cost a connection. */
 #define STALL_NS (250 * CAKE_NS_PER_MS)
+/* A probe checks a connection after this time without input. */
+#define IDLE_NS (1000 * CAKE_NS_PER_MS)
 /* A check polls at this interval, because the kernel has no event for acknowledged bytes. */
 #define POLL_MS 20u
 /* Both nodes have normally replaced their stuck connections this long after an outage. */
@@ -15,11 +17,11 @@
 
 typedef enum resume_verdict { VERDICT_PENDING, VERDICT_KEEP, VERDICT_RECONNECT } resume_verdict_t;
 
-/* Returns whether the connection or attempt is older than the end of the outage. */
-static bool predates_return(const cake_channel_t *channel)
+/* Returns whether the connection or attempt is older than the check. */
+static bool predates_check(const cake_channel_t *channel)
 {
     const uint64_t attempt_ns = channel->connect_until_ns - channel->connect_timeout_ms * CAKE_NS_PER_MS;
-    return !channel->is_closing && attempt_ns <= channel->peer_returned_ns;
+    return !channel->is_closing && attempt_ns <= channel->resume.began_ns;
 }
 
 /* Sends a ping if *ping is 0, and returns whether the reply to *ping has arrived. cake__conn_echo would send nothing
@@ -69,7 +71,7 @@ static resume_verdict_t check_poll(cake_channel_t *channel, uint64_t now_ns)
 {
     cake__resume_check_t *check = &channel->resume;
     cake__conn_t *conn = channel->current;
-    if (!predates_return(channel))
+    if (!predates_check(channel))
         return VERDICT_KEEP;
     if (channel->state == CAKE__CHANNEL_BACKOFF || channel->state == CAKE__CHANNEL_CONNECTING)
         return now_ns < check->progress_ns + STALL_NS ? VERDICT_PENDING : VERDICT_RECONNECT;
@@ -114,7 +116,17 @@ void cake__channel_peer_heard(cake_channel_t *channel, bool is_regular)
     if (!is_regular || gap_ns < OUTAGE_NS)
         return;
     cake__channel_resume_stop(channel);
-    channel->peer_returned_ns = channel->resume.progress_ns = now_ns;
+    channel->peer_returned_ns = channel->resume.began_ns = channel->resume.progress_ns = now_ns;
+    on_poll(channel);
+}
+
+void cake__channel_probe(cake_channel_t *channel)
+{
+    const uint64_t now_ns = cake__now_ns(channel->env);
+    if (channel->resume_timer.is_armed || channel->state != CAKE__CHANNEL_READY ||
+        now_ns < channel->current->last_read_ns + IDLE_NS)
+        return;
+    channel->resume.began_ns = channel->resume.progress_ns = now_ns;
     on_poll(channel);
 }
 

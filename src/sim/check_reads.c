@@ -3,10 +3,14 @@
  * If it finds nothing, a delete came later.
  *
  * Checker "conditions": a write with a condition reads, too. Of two on one node that expect the same document, only one
- * is done. */
+ * is done.
+ *
+ * Checker "order": the writes of one process to one key take effect in the order of their calls. */
 #include "sim/workloads/scenes.h"
 #include "sim/workloads/store_shards.h"
 #include "sim/waivers.h"
+
+#define ORDER_WINDOW 64u /* The order of a write is compared with that of this many operations on each side. */
 
 /* ---- what majorities have acknowledged ----------------------------------------------------------------------------*/
 
@@ -217,4 +221,37 @@ void cake__check_condition(cake__trial_t *trial, const cake__op_t *op, cake_hlc_
                         (unsigned long long)op->expected, (unsigned long long)before->hlc);
     else if (op->expected != 0 && !node->has_lost_disk)
         check_once(trial, op);
+}
+
+static bool share_key(const cake__op_t *a, const cake__op_t *b)
+{
+    for (unsigned i = 0; a->keyspace == b->keyspace && i < a->count; i++) {
+        for (unsigned k = 0; k < b->count; k++) {
+            if (a->keys[i] == b->keys[k])
+                return true;
+        }
+    }
+    return false;
+}
+
+static bool is_acknowledged_write(const cake__op_t *op)
+{
+    return op->kind <= CAKE__OP_DEL && op->state == CAKE__OP_ACKED && op->timestamp != 0;
+}
+
+/* Calls that do not overlap are the subject of check_clock.c. A node that has just started holds a write back until it
+ * knows the time of the replicas that the write's level needs, so a write at a lower level can pass. */
+void cake__check_order(cake__trial_t *trial, const cake__op_t *op)
+{
+    const uint32_t end = (uint32_t)cake__min_u64(trial->op_count, op->number + ORDER_WINDOW);
+    if (!is_acknowledged_write(op))
+        return;
+    for (uint32_t i = op->number - (uint32_t)cake__min_u64(op->number, ORDER_WINDOW); i < end; i++) {
+        const cake__op_t *other = trial->ops[i], *early = i < op->number ? other : op, *late = early == op ? other : op;
+        if (other->node == op->node && other->starts == op->starts && other != op && is_acknowledged_write(other) &&
+            (early->level == late->level || early->level == CAKE_NONE) && early->done_ns > late->issued_ns &&
+            early->timestamp > late->timestamp && share_key(op, other))
+            cake__violation(trial, "order", "operation %u has overtaken operation %u of the same node and key",
+                            late->number, early->number);
+    }
 }

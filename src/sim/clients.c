@@ -8,9 +8,10 @@
 
 #include <stdio.h>
 
-#define VALUE_HEAD 12u /* operation u32, item u32, length u32 */
-#define LAG_EVERY  8u  /* answers: finding out who lacks what is slow */
-#define PARTS_MAX  4u  /* A split write has keys of at most this many slots. */
+#define VALUE_HEAD  12u   /* operation u32, item u32, length u32 */
+#define LAG_EVERY   8u    /* answers: finding out who lacks what is slow */
+#define EARLIER_MAX 1024u /* A write can wait for an unfinished write among this many earlier operations. */
+#define PARTS_MAX   4u    /* A split write has keys of at most this many slots. */
 
 /* ---- keys and values ----------------------------------------------------------------------------------------------*/
 
@@ -166,6 +167,9 @@ static bool is_expected(const cake__op_t *op, int err)
     case CAKE_ENOTENOUGHNODES:
         return cake__waive(trial, "error-with-too-few-replicas", has_too_few_replicas(op)) ||
                cake__excuse_store_unavailable(&needs);
+    case CAKE_ECONSISTENCY: /* A shard has additional replicas during a move, so such a write can begin. */
+        return cake__waive(trial, "error-with-too-few-replicas", trial->shards != NULL && has_too_few_replicas(op)) ||
+               cake__excuse_store_error(&needs, err);
     case CAKE_ECONFLICT:
         return op->has_condition;
     case CAKE_EBUSY:
@@ -236,6 +240,7 @@ static void on_done(const cake_result_t *result, void *arg)
         else
             cake__check_acked(trial, op);
         cake__check_condition(trial, op, result->timestamp);
+        cake__check_order(trial, op);
     }
     cake__check_clock(trial, op);
     cake__check_now(node);
@@ -529,6 +534,20 @@ static int ask(cake_store_t *store, cake__op_t *op)
     return CAKE_EINVAL;
 }
 
+static bool follows_forwarded_write(const cake__op_t *op)
+{
+    const cake__trial_t *trial = op->trial;
+    for (uint32_t i = op->number; trial->shards != NULL && is_write(op) && i-- > 0 && op->number - i < EARLIER_MAX;) {
+        const cake__op_t *other = trial->ops[i];
+        if (other->node == op->node && other->state == CAKE__OP_PENDING && is_write(other) &&
+            other->keyspace == op->keyspace &&
+            (trial->key_slots[other->keys[0]] - trial->key_slots[op->keys[0]]) % CAKE__STRIPES == 0 &&
+            !cake__has_run_locally(other))
+            return true;
+    }
+    return false;
+}
+
 static void note_state(cake__op_t *op)
 {
     cake__disk_t *disk = &op->node->disk;
@@ -536,6 +555,7 @@ static void note_state(cake__op_t *op)
     op->key_floor = cake__floor_of_read(op->trial, op);
     op->was_refusing = cake__disk_is_refusing(disk, op->keyspace, op->keys[0], &op->lane_batches);
     op->lacked_plan = op->trial->shards != NULL && op->node->store->sharded == NULL;
+    op->follows_forwarded = follows_forwarded_write(op);
     op->is_of_refused = cake_node_is_duplicate(op->node->node);
 }
 
@@ -692,6 +712,17 @@ static void ask_split(cake__trial_t *trial, cake__op_t *first)
 
 /* ---- Random requests --------------------------------------------------------------------------------------------- */
 
+/* The client does not wait for the result of the first write, so the two writes test the order of a key. */
+static void write_again(const cake__op_t *first)
+{
+    cake__op_t *op = cake__op_new(first->trial, first->node);
+    op->kind = CAKE__OP_PUT;
+    op->level = first->level;
+    op->keyspace = first->keyspace;
+    op->keys[op->count++] = first->keys[0];
+    cake__op_ask(op);
+}
+
 void cake__ask_store(cake__trial_node_t *node)
 {
     cake__trial_t *trial = node->trial;
@@ -717,6 +748,8 @@ void cake__ask_store(cake__trial_node_t *node)
         travel(trial, node, op);
     }
     cake__op_ask(op);
+    if (trial->shards != NULL && is_write(op) && cake__below(trial, CAKE__TRIAL_DRAW_SHARDS, 8) == 0)
+        write_again(op);
 }
 
 /* Some clients of a process that was replaced go on asking it. */

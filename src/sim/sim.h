@@ -298,8 +298,10 @@ typedef struct cake__op {
     bool met_full_disk; /* A disk has refused the write with CAKE_ENOSPC, so another voter may repeat it. */
     bool lacked_plan;   /* Its node was new, and did not know that the keyspace is sharded. */
     bool is_forfeited;  /* The write may be missing, because a simulated loss of disks or a restore discarded it. */
-    bool has_barrier;   /* The scan uses its level. */
-    uint8_t parts;      /* Unless this number is 0, a split write consists of so many operations in a row. */
+    bool
+        follows_forwarded; /* An earlier write to its stripe was being forwarded, so this write may be forwarded too. */
+    bool has_barrier;      /* The scan uses its level. */
+    uint8_t parts;         /* Unless this number is 0, a split write consists of so many operations in a row. */
     uint16_t keys[CAKE__OP_ITEMS_MAX];
     uint32_t starts; /* of the node */
     int err;
@@ -524,6 +526,7 @@ cake_hlc_t cake__floor_of_read(const cake__trial_t *trial, const cake__op_t *op)
 void cake__check_read(cake__trial_t *trial, const cake__op_t *op, const cake_result_t *result);
 void cake__check_scanned(cake__trial_t *trial, const cake__op_t *read, cake_hlc_t found);
 void cake__check_condition(cake__trial_t *trial, const cake__op_t *op, cake_hlc_t found);
+void cake__check_order(cake__trial_t *trial, const cake__op_t *op);
 void cake__check_row(cake__disk_t *disk, const cake_write_t *write); /* check_rows.c: every row written */
 void cake__check_together(cake__disk_t *disk, const cake_write_t *write);
 bool cake__is_as_sent(const cake_write_t *write);

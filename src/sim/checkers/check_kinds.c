@@ -302,29 +302,10 @@ static int check_place(cake__trial_node_t *node, uint32_t place, cake__shown_t *
     return err;
 }
 
-/* A forwarded read may use a connection that has stalled or broken silently during the faults. On slow links, it may
- * also exceed a timeout of only four round trips, because its request and its reply each wait for an earlier message.
- * It may also wait for a connection attempt that the faults have lost. A repetition must then succeed soon. */
-static int check_place_patiently(cake__trial_node_t *node, uint32_t place, cake__shown_t *shown)
-{
-    cake__trial_t *trial = node->trial;
-    const bool is_timeout_short = trial->plan.timeout_ms * CAKE_NS_PER_MS <= 8 * trial->plan.latency_max_ns;
-    for (unsigned attempts = 1;; attempts++) {
-        const uint64_t sent_ns = cake__world_now_ns(trial->world);
-        const int err = check_place(node, place, shown);
-        const cake__needs_t needs = cake__kind_needs(node, sent_ns, place, CAKE_NONE);
-        if (err == CAKE_ENOTENOUGHNODES && attempts == 1 && cake__excuse_error(&needs, CAKE__BY_NETWORK))
-            continue;
-        if (err != CAKE_ECONSISTENCY || !(cake__excuse_error(&needs, CAKE__BY_NETWORK | CAKE__BY_SILENT_BREAK) ||
-                                          cake__waive(trial, "error-after-delay", is_timeout_short && attempts < 4)))
-            return err;
-    }
-}
-
 static void check_node(cake__trial_node_t *node, cake__shown_t shown[CAKE__KIND_PLACES])
 {
     for (uint32_t place = 0; place < CAKE__KIND_PLACES; place++) {
-        const int err = check_place_patiently(node, place, &shown[place]);
+        const int err = check_place(node, place, &shown[place]);
         if (err != 0)
             cake__violation(node->trial, "kinds", "a read on node %u failed: %s", node->id, cake_err_name(err));
         if (cake__kind_of(place) == CAKE__OF_SCORES && place % CAKE__KIND_NAMES == CAKE__KIND_NAMES - 1)

@@ -98,9 +98,8 @@ static bool is_explained(const cake__act_t *act, const cake__answer_t *error)
     const cake__plan_t *plan = &trial->plan;
     const cake__needs_t needs = needs_of(cake__talk_of(act));
     bool has_level = trial->redis->level != CAKE_NONE;
-    if (act->span->is_final) /* Such a read is repeated. */
-        return act->span->is_forwarded && is_error(error, "UNCERTAIN") &&
-               cake__excuse_error(&needs, CAKE__BY_NETWORK | CAKE__BY_SILENT_BREAK);
+    if (act->span->is_final)
+        return false;
     if (act->span->is_forwarded &&
         (is_error(error, "UNCERTAIN") || is_error(error, "NOREPLICAS") || is_error(error, "TRYAGAIN")))
         return cake__excuse_store_unavailable(&needs);

@@ -364,11 +364,12 @@ bool cake__are_talks_over(cake__trial_t *trial, char *why, size_t size)
     return has_ended(trial);
 }
 
-/* Returns false if a read has failed with an excuse, so that the replies cannot be compared. */
-static bool compare_final_reads(cake__trial_t *trial)
+void cake__check_redis(cake__trial_t *trial)
 {
     cake__talk_t *talks[CAKE__TRIAL_NODES_MAX];
-    const uint32_t count = trial->node_count, failures = trial->redis->failures;
+    const uint32_t count = trial->node_count;
+    if (trial->redis == NULL || cake__has_failed(trial))
+        return;
     for (uint32_t i = 0; i < count; i++) {
         talks[i] = cake__talk_new(trial->nodes[i]);
         talks[i]->span.is_final = true;
@@ -378,20 +379,10 @@ static bool compare_final_reads(cake__trial_t *trial)
     }
     if (!cake__world_run_until(trial->world, has_ended, trial, cake__world_now_ns(trial->world) + FINAL_NS))
         cake__violation(trial, "redis", "the final Redis clients received no reply");
-    if (trial->redis->failures != failures)
-        return false;
     for (uint32_t i = 1; i < count; i++) {
         if (talks[i]->hash != talks[0]->hash)
             cake__violation(trial, "redis", "nodes 1 and %u give different replies", trial->nodes[i]->id);
     }
-    return true;
-}
-
-void cake__check_redis(cake__trial_t *trial)
-{
-    bool is_done = trial->redis == NULL;
-    while (!is_done && !cake__has_failed(trial))
-        is_done = compare_final_reads(trial);
 }
 
 void cake__redis_free(cake__trial_t *trial)

@@ -257,7 +257,8 @@ bool cake__has_run_locally(const cake__op_t *op)
         trial->plan.pending_bytes != 0 || cake__world_has_had_fault(trial->world, CAKE__FAULT_ALLOC, op->issued_ns) ||
         (op->kind == CAKE__OP_SCAN && op->node->disk.read_error_end_ns > op->issued_ns) ||
         cake__world_now_ns(trial->world) - op->issued_ns >= trial->plan.timeout_ms / 4 * CAKE_NS_PER_MS;
-    return !has_two_processes(op->node) && shard->voter_from_ns[op->node_id - 1] < op->issued_ns &&
+    return !op->follows_forwarded && !has_two_processes(op->node) &&
+           shard->voter_from_ns[op->node_id - 1] < op->issued_ns &&
            shard->voter_until_ns[op->node_id - 1] == CAKE_NEVER && (op->kind <= CAKE__OP_DEL || !may_pass_on);
 }
 

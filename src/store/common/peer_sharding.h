@@ -7,6 +7,7 @@
 typedef struct cake__peer_sharding {
     uint64_t plan_version;   /* This is the latest version of the plan that the peer's process has reported. */
     uint64_t stored_version; /* The peer had this version on its disk at the latest survey. */
+    bool is_fetching;        /* This node has asked the peer for the plan. */
 
     /* The members of this group belong to poll.c. */
     bool is_polling;
@@ -26,8 +27,10 @@ typedef struct cake__peer_sharding {
     cake__list_t requests; /* These requests wait for the next message to the peer. */
     cake__list_t replies;
     uint64_t message_count; /* This many messages have been sent. */
-    bool is_sending;
-    uint64_t failed_ns; /* Requests avoid the peer until it has been heard after this time. */
+    uint64_t refusals;      /* This node has refused so many requests of the peer. */
+    unsigned messages_in_flight;
+    uint64_t next_message_ns; /* While a message is in flight, the next one waits until this time. */
+    uint64_t failed_ns;       /* Requests avoid the peer until it has been heard after this time. */
 } cake__peer_sharding_t;
 
 #endif

@@ -25,6 +25,7 @@
 #include "store/writing/write.h"
 
 #define FETCH_STALL_MS 2000u
+#define HEDGE_MS       250u /* After this time without the plan, another peer is asked too. */
 #define TICK_MS        100u
 
 /* This struct is one allocation for everything that cake__store_sharding_t points to. */
@@ -391,7 +392,8 @@ static void on_fetched(cake_reply_t *reply, void *arg)
     const uint64_t version = store->sharding->version;
     cake__reader_t reader;
     cake__hail_t hail;
-    store->sharding->is_fetching = false;
+    peer->sharding.is_fetching = false;
+    store->sharding->next_fetch_ns = 0;
     if (cake__open_answer(store, peer->node_id, reply, &reader, &hail) == 0)
         (void)cake__plan_adopt(store, cake__slice(reader.at, cake__reader_left(&reader)));
     cake_reply_free(reply);
@@ -399,18 +401,27 @@ static void on_fetched(cake_reply_t *reply, void *arg)
         fetch_plan(peer);
 }
 
+static bool may_fetch_from(const cake__peer_t *peer)
+{
+    return !peer->sharding.is_fetching && peer->sharding.plan_version > peer->store->sharding->version &&
+           cake__peer_is_there(peer);
+}
+
+/* Peers with a newer plan count for no quorum, so a source that has just failed must not delay the plan for long. */
 static void fetch_plan(cake__peer_t *peer)
 {
     cake_store_t *store = peer->store;
     cake__store_sharding_t *sharding = store->sharding;
-    if (sharding->is_fetching || peer->sharding.plan_version <= sharding->version || !cake__peer_is_there(peer))
+    if (!may_fetch_from(peer) || cake__now_ns(store->env) < sharding->next_fetch_ns)
         return;
     cake__buf_t out = {.alloc = store->alloc};
     cake__put_hail(store, &out);
     cake__put_varint(&out, sharding->version);
     const cake_slice_t body = cake__buf_slice(&out);
-    sharding->is_fetching = out.err == 0 && cake__store_call_moving(store, peer->node_id, "plan", &body, 1,
-                                                                    FETCH_STALL_MS, on_fetched, peer, NULL) == 0;
+    peer->sharding.is_fetching = out.err == 0 && cake__store_call_moving(store, peer->node_id, "plan", &body, 1,
+                                                                         FETCH_STALL_MS, on_fetched, peer, NULL) == 0;
+    if (peer->sharding.is_fetching)
+        sharding->next_fetch_ns = cake__deadline_ns(store->env, HEDGE_MS);
     cake__buf_free(&out);
 }
 
@@ -456,8 +467,7 @@ static void fetch_from_any(cake_store_t *store)
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
         cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        if (peer->sharding.plan_version > store->sharding->version && cake__peer_is_there(peer) &&
-            cake__draw_u64(store->env) % ++count == 0)
+        if (may_fetch_from(peer) && cake__draw_u64(store->env) % ++count == 0)
             source = peer;
     }
     if (source != NULL)

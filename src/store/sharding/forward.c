@@ -1,6 +1,7 @@
 /* forward.c implements the origin's side of forward.h, and the messages.
  *
- *     message   hail, version varint, requests and replies, the last stamp      response   is_accepted u8
+ *     message   hail, version varint, requests and replies, the last stamp
+ *     response  is_accepted u8, and then a 1 if the peer has started all writes of the message
  *     request   kind and flags u8, ID u64, shard string, timeout varint, stamp limit u64, body string, age varint?
  *     reply     0 u8, ID u64, refusal u8 (the negated error or IS_BEHIND, or 0), body string
  *
@@ -24,6 +25,9 @@
 #include "rpc/rpc.h"
 
 #define MESSAGE_BYTES (1u << 20) /* A message of this size takes no further request or reply. */
+#define LINGER_MS     1u  /* A message waits this long for a response, and twice as long for each message in flight. */
+#define MESSAGES_MAX  12u /* This many messages to a peer can be in flight. */
+#define INLINE_BYTES  (8u << 10) /* The RPC layer lets other messages overtake a message of this size. */
 #define STALL_MS      2000u
 #define RETURN_MS     250u   /* A reply may take this long after the voter's timeout. */
 #define BYTES_PER_MS  10000u /* A large request gets additional time for a network of this speed. */
@@ -41,34 +45,6 @@
 #define HAS_AGE       0x40u /* The request has this flag if it ends with the age of a demand_t. */
 #define HAS_LEVEL     0x20u /* The request has this flag if it has a read level. */
 
-/* A request is in forwarding->due, in the queue of a peer, sent, or pausing. Its timer is armed unless it is due. */
-typedef struct {
-    cake__list_t link;
-    cake__list_t queue_link;
-    cake__store_shard_t *shard;
-    cake__forward_request_t spec;
-    cake__forward_fn done;
-    void *arg;
-    cake_timer_t timer;
-    uint64_t deadline_ns;
-    cake__peer_t *peer; /* This is the chosen voter, or NULL for this node. */
-    uint64_t id;        /* This is the key in by_id, or 0. A read keeps its ID when it is sent again. */
-    uint8_t attempt;    /* This counter is the low byte of the tag, and wraps around. */
-    bool is_sent;       /* The request waits for the reply of the chosen voter. */
-    uint64_t message;   /* The request has left in this message to the peer. */
-    cake_hlc_t stamp_limit;
-    uint64_t epoch;          /* The next three sets refer to the layout of this epoch. */
-    cake__members_t tried;   /* These voters have refused the request, or have been too slow. */
-    cake__members_t refused; /* These voters have refused the connection, or are full. */
-    cake__members_t behind;  /* These voters have said that they are behind. */
-    bool needs_current;      /* The chosen voter may refuse the request if it is behind. */
-    unsigned pauses;
-    bool has_met_full_disk;
-    int refusal;
-    uint16_t refuser;
-    uint8_t bytes[];
-} request_t;
-
 /* ---- The origin -------------------------------------------------------------------------------------------------- */
 
 static void release_id(request_t *request)
@@ -82,7 +58,7 @@ static void withdraw(request_t *request)
 {
     if (!request->spec.is_repeatable)
         release_id(request);
-    request->is_sent = false;
+    request->is_sent = request->is_started = false;
     cake__list_remove(&request->queue_link);
     request->shard->store->env->ops->timer_cancel(request->shard->store->env, &request->timer);
 }
@@ -93,6 +69,7 @@ static void finish(request_t *request, const cake__forward_outcome_t *result)
     CAKE_ASSERT(forwarding_of(store)->origin_bytes >= sizeof *request + request->spec.body.len);
     withdraw(request);
     release_id(request);
+    cake__tickets_return(request, result->err == 0 || result->err == CAKE_EUNCERTAIN || request->has_met_full_disk);
     cake__list_remove(&request->link);
     forwarding_of(store)->origin_bytes -= sizeof *request + request->spec.body.len;
     cake__forward_outcome_t outcome = *result;
@@ -184,6 +161,10 @@ static void time_out(request_t *request)
         fail_at_level(request, CAKE_ECONSISTENCY);
     } else if (request->spec.is_repeatable) {
         fail(request, CAKE_ECONSISTENCY, cake__shard_say(shard, text, "no replica replied in time"));
+    } else if (request->has_waited) {
+        fail(request, CAKE_EBUSY,
+             cake__shard_say(shard, text,
+                             "the write was not sent, because earlier writes to its hash slot took too long"));
     } else {
         fail_without_voter(request);
     }
@@ -196,7 +177,7 @@ static void arm_timer(request_t *request, uint64_t delay_ms)
     env->ops->timer_arm(env, &request->timer, cake__min_u64(cake__deadline_ns(env, delay_ms), end_ns));
 }
 
-static void make_due(request_t *request)
+void cake__forward_make_due(request_t *request)
 {
     withdraw(request);
     cake__list_push_back(&forwarding_of(request->shard->store)->due, &request->queue_link);
@@ -212,7 +193,7 @@ static cake__members_t chosen_member(const request_t *request)
 static void try_another(request_t *request)
 {
     request->tried |= chosen_member(request);
-    make_due(request);
+    cake__forward_make_due(request);
 }
 
 static void on_timer(void *arg)
@@ -224,7 +205,7 @@ static void on_timer(void *arg)
         return;
     }
     if (!request->is_sent && !cake__list_is_linked(&request->queue_link)) {
-        make_due(request); /* A pause has ended. */
+        cake__forward_make_due(request); /* A pause has ended. */
         return;
     }
     const cake__store_shard_t *shard = request->shard;
@@ -377,6 +358,16 @@ static void pause_request(request_t *request)
     arm_timer(request, cake__min_u64(UINT64_C(1) << cake__min_u64(request->pauses++, 8), PAUSE_MAX_MS));
 }
 
+/* Returns false if the write has to wait for earlier writes, which wake it. */
+static bool take_turn(request_t *request, bool is_sending)
+{
+    if (cake__tickets_have_turn(request, is_sending))
+        return true;
+    request->has_waited = true;
+    arm_timer(request, CAKE__TIME_MAX_MS);
+    return false;
+}
+
 /* Fails a request that no voter can serve, and returns whether it has done so. */
 static bool reject(request_t *request)
 {
@@ -388,6 +379,11 @@ static bool reject(request_t *request)
              !cake__replicas_may_be_asked(shard->store, CAKE__FEATURE_READ_BARRIERS) &&
              cake__replicas_lack(shard->store, CAKE__FEATURE_READ_BARRIERS, lacking))
         fail(request, CAKE_EVERSION, cake__shard_say(shard, text, "%s", lacking));
+    else if (request->is_overtaken && request->refusal != 0)
+        fail_with_refusal(request);
+    else if (request->is_overtaken)
+        fail(request, CAKE_EBUSY,
+             cake__shard_say(shard, text, "a replica has refused the write, but has accepted a later one"));
     else
         return false;
     return true;
@@ -401,7 +397,9 @@ static void route(request_t *request)
     request->epoch = shard->layout.epoch;
     const cake__members_t voters = cake__layout_voters(&shard->layout);
     const cake__members_t own = cake__layout_find(&shard->layout, shard->store->node->id);
-    const cake__members_t live = voters & (cake__shard_live_members(shard) | own) & ~request->refused;
+    /* An ordered write stays on a local shard, where it cannot overtake the writes that were never forwarded. */
+    const bool is_local = request->ticket_count > 0 && cake__shard_is_local(shard) && (own & request->refused) == 0;
+    const cake__members_t live = is_local ? own : voters & (cake__shard_live_members(shard) | own) & ~request->refused;
     if (reject(request))
         return;
     if (live == 0) {
@@ -411,10 +409,16 @@ static void route(request_t *request)
             fail_without_voter(request);
         return;
     }
-    if ((live & ~request->tried) == 0 || !assign_voter(request, live)) {
+    const bool must_wait =
+        request->ticket_count > 0 && (cake__tickets_are_followed(request) || cake__shard_has_staged_writes(shard));
+    request->has_waited |= must_wait;
+    if ((live & ~request->tried) == 0 || must_wait || !assign_voter(request, live)) {
         pause_request(request);
         return;
     }
+    if (!take_turn(request, false))
+        return;
+    cake__tickets_wake_next(request);
     if (request->peer != NULL) {
         cake__list_push_back(&request->peer->sharding.requests, &request->queue_link);
         flush_later(shard->store);
@@ -440,7 +444,7 @@ static void avoid_voter(request_t *request)
     request->behind |= member;
     if (member != 0)
         shard->progress[__builtin_ctz(member)].behind_ns = cake__deadline_ns(shard->store->env, AVOID_MS);
-    make_due(request);
+    cake__forward_make_due(request);
 }
 
 void cake__forward_take_reply(cake_store_t *store, uint16_t voter, uint64_t id, int refusal, cake_slice_t body)
@@ -467,7 +471,7 @@ void cake__forward_take_reply(cake_store_t *store, uint16_t voter, uint64_t id, 
         time_out(request);
     } else if (refusal == CAKE_EBUSY && request->pauses < 2) { /* The refusal has probably corrected our clock. */
         request->pauses++;
-        make_due(request);
+        cake__forward_make_due(request);
     } else {
         try_another(request);
     }
@@ -485,13 +489,16 @@ int cake__shard_forward(cake__store_shard_t *shard, const cake__forward_request_
         return CAKE_ETOOBIG;
     if (forwarding->origin_bytes > 0 && forwarding->origin_bytes + size > store->options.pending_bytes)
         return CAKE_EBUSY;
-    request_t *request = cake__malloc(store->alloc, size);
+    const unsigned ticket_count = cake__tickets_count(&spec->stripes);
+    CAKE_ASSERT(ticket_count == 0 || !spec->is_repeatable);
+    request_t *request = cake__malloc(store->alloc, size + ticket_count * sizeof(ticket_t));
     if (request == NULL)
         return CAKE_ENOMEM;
     *request = (request_t){.shard = shard, .spec = *spec, .done = done, .arg = arg};
     if (spec->body.len > 0)
-        memcpy(request->bytes, spec->body.data, spec->body.len);
-    request->spec.body.data = request->bytes;
+        memcpy(request->tickets + ticket_count, spec->body.data, spec->body.len);
+    request->spec.body.data = request->tickets + ticket_count;
+    cake__tickets_draw(request);
     const uint64_t timeout_ms =
         cake__min_u64(spec->timeout_ms != 0 ? spec->timeout_ms : store->options.timeout_ms, CAKE__TIME_MAX_MS);
     request->spec.patience_ms = spec->patience_ms != 0 ? spec->patience_ms : timeout_ms / PATIENCE_PART + 1;
@@ -504,7 +511,7 @@ int cake__shard_forward(cake__store_shard_t *shard, const cake__forward_request_
     if (spec->is_immediate)
         route(request);
     else
-        make_due(request);
+        cake__forward_make_due(request);
     return 0;
 }
 
@@ -514,13 +521,14 @@ void cake__forwards_forget(cake__peer_t *peer)
     {
         request_t *request = CAKE_CONTAINER_OF(link, request_t, link);
         if (request->peer == peer && request->is_sent && request->spec.is_repeatable)
-            make_due(request);
+            cake__forward_make_due(request);
     }
 }
 
 /* ---- Messages ---------------------------------------------------------------------------------------------------- */
 
-static void take_item(cake__peer_t *peer, bool is_ahead, cake__reader_t *reader)
+/* Returns whether the item is a write that this node has refused. */
+static bool take_item(cake__peer_t *peer, bool is_ahead, cake__reader_t *reader)
 {
     cake_store_t *store = peer->store;
     const unsigned kind = cake__get_u8(reader);
@@ -530,7 +538,7 @@ static void take_item(cake__peer_t *peer, bool is_ahead, cake__reader_t *reader)
         const cake_slice_t body = cake__get_string(reader, CAKE__FORWARD_BYTES_MAX);
         if (reader->err == 0)
             cake__forward_take_reply(store, peer->node_id, id, refusal, body);
-        return;
+        return false;
     }
     cake__forwarded_t request = {.origin = peer->node_id};
     request.shard = cake__shard_named(store, cake__get_string(reader, CAKE_KEYSPACE_NAME_MAX));
@@ -546,13 +554,15 @@ static void take_item(cake__peer_t *peer, bool is_ahead, cake__reader_t *reader)
     if (cake_consistency_name(demand.read_level) == NULL)
         reader->err = CAKE_EPARSE;
     if (reader->err != 0)
-        return;
+        return true;
+    const uint64_t refusals = peer->sharding.refusals;
     const bool is_slow =
         cake_clock_is_too_far_ahead(&store->node->clock, cake_hlc_unix_ms(request.stamp_limit), clock_now(store));
     if (request.stamp_limit != UINT64_MAX && (is_ahead || is_slow))
         (void)cake__forward_send_reply(store, peer, id, CAKE_EDRIFT, cake__slice(NULL, 0));
     else
         cake__forward_serve(store, peer, id, kind & ~(NEEDS_CURRENT | HAS_AGE | HAS_LEVEL), demand, request);
+    return request.stamp_limit != UINT64_MAX && peer->sharding.refusals != refusals;
 }
 
 /* The response says whether the message was accepted, so that the origin knows when none of its requests has run. */
@@ -562,60 +572,106 @@ void cake__handle_forward(cake_rpc_call_t *call, void *arg)
     cake__reader_t reader;
     cake__hail_t hail;
     cake__peer_t *peer = cake__open_request(store, call, &reader, &hail) == 0 ? cake__peer_heard(store, &hail) : NULL;
-    const uint8_t is_accepted = peer != NULL;
+    const bool is_accepted = peer != NULL;
+    bool has_refused = !is_accepted;
     const bool is_ahead = is_accepted && !cake__stamps_take(store, hail.leads, hail.newest);
     if (is_accepted)
         cake__plan_heard(peer, cake__get_varint(&reader));
     while (is_accepted && cake__reader_left(&reader) > 0 && reader.err == 0)
-        take_item(peer, is_ahead, &reader);
-    (void)cake_rpc_reply(call, &is_accepted, sizeof is_accepted);
+        has_refused |= take_item(peer, is_ahead, &reader);
+    const uint8_t response[] = {is_accepted, 1};
+    (void)cake_rpc_reply(call, response, has_refused ? 1 : 2);
+}
+
+typedef struct {
+    cake__peer_t *peer;
+    uint64_t number;
+    cake__list_t requests;
+    cake__list_t replies; /* The message keeps its replies until the peer has accepted it. */
+    bool has_write;
+} message_t;
+
+static request_t *pop_request(cake__list_t *list)
+{
+    return cake__list_is_empty(list) ? NULL : CAKE_CONTAINER_OF(cake__list_pop_front(list), request_t, queue_link);
+}
+
+static void recall(request_t *request, bool is_refused)
+{
+    request->refused |= is_refused ? chosen_member(request) : 0;
+    try_another(request);
 }
 
 /* The requests in the peer's queue leave as well, because they would probably share the fate of the message. */
-static void recall_requests(cake__peer_t *peer, bool is_undelivered, bool is_refused)
+static void recall_requests(message_t *message, bool is_undelivered, bool is_refused)
 {
+    cake__peer_t *peer = message->peer;
     peer->sharding.failed_ns = cake__now_ns(peer->store->env);
-    CAKE_LIST_FOR_EACH(link, &forwarding_of(peer->store)->all)
-    {
-        request_t *request = CAKE_CONTAINER_OF(link, request_t, link);
-        const bool is_queued =
-            !request->is_sent && request->timer.is_armed && cake__list_is_linked(&request->queue_link);
-        const bool was_in_message = request->is_sent && request->message == peer->sharding.message_count;
-        if (request->peer != peer ||
-            !(is_queued || (was_in_message && (is_undelivered || request->spec.is_repeatable))))
-            continue;
-        request->refused |= is_refused ? chosen_member(request) : 0;
-        try_another(request);
+    for (request_t *request; (request = pop_request(&message->requests)) != NULL;) {
+        if (is_undelivered || request->spec.is_repeatable)
+            recall(request, is_refused);
     }
+    for (request_t *request; (request = pop_request(&peer->sharding.requests)) != NULL;)
+        recall(request, is_refused);
+}
+
+/* The origin ignores a reply that arrives twice, so the replies of a failed message get a second attempt. That attempt
+ * uses a new connection if the old one has broken. */
+static void release_replies(message_t *message, bool has_failed)
+{
+    cake_store_t *store = message->peer->store;
+    while (!cake__list_is_empty(&message->replies)) {
+        reply_t *reply = CAKE_CONTAINER_OF(message->replies.next, reply_t, link);
+        if (!has_failed || reply->is_repeated || store->state != CAKE__STORE_RUNNING) {
+            cake__forward_free_reply(store, &reply->link);
+            continue;
+        }
+        reply->is_repeated = true;
+        cake__list_push_back(&message->peer->sharding.replies, cake__list_pop_front(&message->replies));
+    }
+    flush_later(store);
 }
 
 /* The server rejects a call with CAKE_ECONFLICT before any handler runs, for example while the UUID of a recovery has
  * reached only one of the two nodes. */
 static void on_response(cake_reply_t *reply, void *arg)
 {
-    cake__peer_t *peer = arg;
+    message_t *message = arg;
+    cake__peer_t *peer = message->peer;
     const int err = cake_reply_err(reply);
     const cake_slice_t body = cake_reply_body(reply);
     const bool is_unsent = err != 0 && !cake__reply_was_sent(reply);
     const bool is_rejected = err == CAKE_EUNAVAILABLE || err == CAKE_ECONFLICT ||
                              (err == 0 && body.len == 1 && *(const uint8_t *)body.data == 0);
-    peer->sharding.is_sending = false;
+    CAKE_ASSERT(peer->sharding.messages_in_flight > 0);
+    peer->sharding.messages_in_flight--;
     if (err != 0 || is_rejected)
-        recall_requests(peer, is_unsent || is_rejected, is_unsent && err == CAKE_ECONNECTION);
-    flush_later(peer->store);
+        recall_requests(message, is_unsent || is_rejected, is_unsent && err == CAKE_ECONNECTION);
+    for (request_t *request; (request = pop_request(&message->requests)) != NULL;) {
+        request->is_started = body.len > 1;
+        if (request->is_started)
+            cake__tickets_wake_next(request);
+    }
+    release_replies(message, err != 0 || is_rejected);
+    cake__free(peer->store->alloc, message);
     cake_reply_free(reply);
 }
 
-static void put_requests(cake__peer_t *peer, cake__buf_t *out)
+static void put_requests(message_t *message, cake__buf_t *out)
 {
+    cake__peer_t *peer = message->peer;
     while (out->len < MESSAGE_BYTES && !cake__list_is_empty(&peer->sharding.requests)) {
-        request_t *request = CAKE_CONTAINER_OF(cake__list_pop_front(&peer->sharding.requests), request_t, queue_link);
+        request_t *request = pop_request(&peer->sharding.requests);
+        if (!take_turn(request, true))
+            continue;
         const uint64_t left_ms = mark_as_sent(request);
         if (left_ms == 0) {
             pause_request(request);
             continue;
         }
-        request->message = peer->sharding.message_count;
+        request->message = message->number;
+        cake__list_push_back(&message->requests, &request->queue_link);
+        message->has_write |= !request->spec.is_repeatable;
         const demand_t demand = demand_of(request);
         const unsigned flags = (demand.needs_current ? NEEDS_CURRENT : 0) | (demand.age_ms != 0 ? HAS_AGE : 0) |
                                (demand.read_level != CAKE_NONE ? HAS_LEVEL : 0);
@@ -633,53 +689,81 @@ static void put_requests(cake__peer_t *peer, cake__buf_t *out)
     }
 }
 
-static void put_replies(cake__peer_t *peer, cake__buf_t *out)
+static void put_replies(message_t *message, cake__buf_t *out)
 {
-    cake__list_t *replies = &peer->sharding.replies;
+    cake__list_t *replies = &message->peer->sharding.replies;
     while (out->len < MESSAGE_BYTES && !cake__list_is_empty(replies)) {
         const reply_t *reply = CAKE_CONTAINER_OF(replies->next, reply_t, link);
         cake__put_bytes(out, reply->bytes, reply->len);
-        cake__forward_free_reply(peer->store, replies->next);
+        cake__list_push_back(&message->replies, cake__list_pop_front(replies));
     }
 }
 
-static void send_message(cake__peer_t *peer)
+/* A read of a collection must not overtake an earlier write, so no message follows a large write before its response.
+ * Other large messages fill the link anyway. */
+static void send_message(message_t *message)
 {
+    cake__peer_t *peer = message->peer;
     cake_store_t *store = peer->store;
     cake__peer_sharding_t *queues = &peer->sharding;
-    CAKE_ASSERT(!queues->is_sending); /* A second message could overtake the first one. */
     cake__buf_t out = {.alloc = store->alloc};
-    queues->message_count++;
+    message->number = ++queues->message_count;
     cake__put_hail(store, &out);
     cake__put_varint(&out, store->sharding->version);
-    if (queues->message_count % 2 == 0) /* Requests and replies go first in turn, so that neither starve. */
-        put_requests(peer, &out);
-    put_replies(peer, &out);
-    put_requests(peer, &out);
+    if (message->number % 2 == 0) /* Requests and replies go first in turn, so that neither starve. */
+        put_requests(message, &out);
+    put_replies(message, &out);
+    put_requests(message, &out);
     cake__put_newest(store, &out, &out);
     const cake_slice_t body = cake__buf_slice(&out);
-    queues->is_sending = out.err == 0 && cake__store_call_moving(store, peer->node_id, "forward", &body, 1, STALL_MS,
-                                                                 on_response, peer, NULL) == 0;
+    if (out.err == 0 &&
+        cake__store_call_moving(store, peer->node_id, "forward", &body, 1, STALL_MS, on_response, message, NULL) == 0) {
+        const bool is_last = ++queues->messages_in_flight == MESSAGES_MAX ||
+                             out.len >= (message->has_write ? INLINE_BYTES : MESSAGE_BYTES);
+        queues->next_message_ns =
+            is_last ? UINT64_MAX : cake__deadline_ns(store->env, LINGER_MS << queues->messages_in_flight);
+    } else {
+        recall_requests(message, true, false);
+        release_replies(message, true);
+        cake__free(store->alloc, message);
+    }
     cake__buf_free(&out);
-    if (queues->is_sending)
-        return;
-    recall_requests(peer, true, false);
-    flush_later(store);
+}
+
+/* Sends a message if the peer's queues need one. Returns the time of the next attempt, or UINT64_MAX. */
+static uint64_t flush_peer(cake__peer_t *peer)
+{
+    cake_env_t *env = peer->store->env;
+    const cake__peer_sharding_t *queues = &peer->sharding;
+    while (!cake__list_is_empty(&queues->requests) || !cake__list_is_empty(&queues->replies)) {
+        if (queues->messages_in_flight > 0 && cake__now_ns(env) < queues->next_message_ns)
+            return queues->next_message_ns;
+        message_t *message = cake__calloc(peer->store->alloc, 1, sizeof *message);
+        if (message == NULL)
+            return cake__deadline_ns(env, LINGER_MS);
+        message->peer = peer;
+        cake__list_init(&message->requests);
+        cake__list_init(&message->replies);
+        send_message(message);
+    }
+    return UINT64_MAX;
 }
 
 static void flush(void *arg)
 {
     cake_store_t *store = arg;
-    cake__list_t *due = &forwarding_of(store)->due;
-    while (!cake__list_is_empty(due))
-        route(CAKE_CONTAINER_OF(cake__list_pop_front(due), request_t, queue_link));
+    cake__forwarding_t *forwarding = forwarding_of(store);
+    uint64_t next_ns = UINT64_MAX;
+    while (!cake__list_is_empty(&forwarding->due))
+        route(pop_request(&forwarding->due));
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
-        cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        const cake__peer_sharding_t *queues = &peer->sharding;
-        if (!queues->is_sending && !(cake__list_is_empty(&queues->requests) && cake__list_is_empty(&queues->replies)))
-            send_message(peer);
+        next_ns = cake__min_u64(next_ns, flush_peer(CAKE_CONTAINER_OF(link, cake__peer_t, link)));
     }
+    if (next_ns != UINT64_MAX)
+        store->env->ops->timer_arm(store->env, &forwarding->flush_timer, next_ns);
+    else
+        store->env->ops->timer_cancel(store->env, &forwarding->flush_timer);
 }
 
 /* ---- Lifetime ---------------------------------------------------------------------------------------------------- */
@@ -691,6 +775,7 @@ void cake__forwarding_init(cake_store_t *store)
     cake__list_init(&forwarding->all);
     cake__list_init(&forwarding->due);
     forwarding->flush = CAKE_DEFERRED_INIT(flush, store);
+    forwarding->flush_timer = CAKE_TIMER_INIT(flush, store);
     cake__route_add_handlers(store);
 }
 
@@ -699,7 +784,7 @@ bool cake__forwarding_is_idle(const cake_store_t *store)
     bool is_idle = cake__list_is_empty(&forwarding_of(store)->all) && forwarding_of(store)->voter_bytes == 0;
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
-        is_idle &= !CAKE_CONTAINER_OF(link, cake__peer_t, link)->sharding.is_sending;
+        is_idle &= CAKE_CONTAINER_OF(link, cake__peer_t, link)->sharding.messages_in_flight == 0;
     }
     return is_idle;
 }
@@ -708,6 +793,7 @@ void cake__forwarding_stop(cake_store_t *store)
 {
     cake__forwarding_t *forwarding = forwarding_of(store);
     store->env->ops->defer_cancel(store->env, &forwarding->flush);
+    store->env->ops->timer_cancel(store->env, &forwarding->flush_timer);
     while (!cake__list_is_empty(&forwarding->all)) {
         request_t *request = CAKE_CONTAINER_OF(forwarding->all.next, request_t, link);
         const int err = request->is_sent && !request->spec.is_repeatable ? CAKE_EUNCERTAIN : CAKE_ECLOSED;

@@ -4,8 +4,8 @@
  *     voter      the handler of the kind, while the shard is pinned ◀──────────────────────────────────┘
  *                cake__forwarded_reply ──▶ the origin's queue ──── one message with many replies ──▶ done
  *
- * Only one message to a peer is in flight, so requests arrive in order and share messages under load. A slow request
- * delays no other reply.
+ * A message to a peer waits briefly for the response to the previous one, so requests share messages under load. A slow
+ * request delays no other reply. Writes with a common *stripe* take effect in the order of their calls.
  *
  * If a voter is slow, a request that changes nothing also goes to the next voter, and the first reply counts. The slow
  * voter may only be waiting for a replica that hangs, and is then the first to reply.
@@ -43,6 +43,19 @@ typedef struct cake__forward_outcome {
 
 typedef void (*cake__forward_fn)(const cake__forward_outcome_t *result, void *arg);
 
+typedef struct cake__stripes {
+    uint64_t words[CAKE__STRIPES / 64];
+} cake__stripes_t;
+
+static inline void cake__stripes_add(cake__stripes_t *stripes, unsigned slot)
+{
+    stripes->words[slot % CAKE__STRIPES / 64] |= UINT64_C(1) << slot % 64;
+}
+
+/* Returns whether a write to a slot of a local shard may start here now, and records that start. Otherwise, the write
+ * would overtake a forwarded one, and must use cake__shard_forward too. */
+bool cake__shard_admit_write(cake__store_shard_t *shard, unsigned slot);
+
 typedef struct cake__forward_request {
     cake__forward_kind_t kind;
     cake_slice_t body;    /* The body is copied. */
@@ -55,6 +68,7 @@ typedef struct cake__forward_request {
     /* Unless this time is 0, the voter must have the writes that a quorum had acknowledged by then. */
     uint64_t quorum_ns;
     cake_consistency_t read_level; /* The voter passes a read barrier (reading/barrier.h) at this level first. */
+    cake__stripes_t stripes;       /* A write follows the earlier writes of these stripes. Default: no order. */
 } cake__forward_request_t;
 
 /* Returns 0, CAKE_ETOOBIG, CAKE_EBUSY, CAKE_ENOMEM or CAKE_ECLOSED. After 0, `done` runs once, and
@@ -100,6 +114,7 @@ typedef struct cake__forwarding {
     size_t voter_bytes;       /* The requests that run here and their replies occupy this much memory. */
     atomic_uint quorum_scans; /* This many quorum scans are in progress on this node. */
     cake_deferred_t flush;
+    cake_timer_t flush_timer; /* The timer is armed while a queue waits for the response to an earlier message. */
     struct cake__forward_handler {
         cake__forwarded_fn fn;
         void *arg;

@@ -1,4 +1,5 @@
-/* forward_private.h connects the origin and the messages (forward.c) with the voter (forward_serve.c). */
+/* forward_private.h connects the origin and the messages (forward.c), the order of writes (forward_order.c), and the
+ * voter (forward_serve.c). */
 #ifndef CAKE_STORE_SHARDING_FORWARD_PRIVATE_H
 #define CAKE_STORE_SHARDING_FORWARD_PRIVATE_H
 
@@ -14,10 +15,52 @@ typedef struct {
     cake_consistency_t read_level;
 } demand_t;
 
-/* An encoded reply waits in the queue of its origin. */
+/* A write has one ticket for each of its stripes. The tickets of a stripe form a queue, in the order of the calls. */
+typedef struct cake__write_ticket {
+    struct cake__write_ticket *earlier, *later;
+    struct request *request;
+    unsigned stripe;
+    bool is_passed; /* A later write of this stripe has overtaken this write, and all writes before it. */
+} ticket_t;
+
+/* A request is in forwarding->due, in the queue of a peer, sent, or pausing. A sent request is in the list of its message until the response. Its timer is armed unless it is due.
+ * A write also pauses while it waits for its turn. */
+typedef struct request {
+    cake__list_t link;
+    cake__list_t queue_link;
+    cake__store_shard_t *shard;
+    cake__forward_request_t spec;
+    cake__forward_fn done;
+    void *arg;
+    cake_timer_t timer;
+    uint64_t deadline_ns;
+    cake__peer_t *peer; /* This is the chosen voter, or NULL for this node. */
+    uint64_t id;        /* This is the key in by_id, or 0. A read keeps its ID when it is sent again. */
+    uint8_t attempt;    /* This counter is the low byte of the tag, and wraps around. */
+    bool is_sent;       /* The request waits for the reply of the chosen voter. */
+    bool is_started;    /* The voter has confirmed that the write has its place in the voter's order. */
+    uint64_t message;   /* The request has left in this message to the peer. */
+    cake_hlc_t stamp_limit;
+    uint64_t epoch;          /* The next three sets refer to the layout of this epoch. */
+    cake__members_t tried;   /* These voters have refused the request, or have been too slow. */
+    cake__members_t refused; /* These voters have refused the connection, or are full. */
+    cake__members_t behind;  /* These voters have said that they are behind. */
+    bool needs_current;      /* The chosen voter may refuse the request if it is behind. */
+    unsigned pauses;
+    bool has_met_full_disk;
+    int refusal;
+    uint16_t refuser;
+    bool has_waited;   /* The write has paused for an earlier write of its stripes. */
+    bool is_overtaken; /* A later write of its stripes may have run, so this write must not be sent again. */
+    unsigned ticket_count;
+    ticket_t tickets[]; /* The body follows the tickets. */
+} request_t;
+
+/* An encoded reply waits in the queue of its origin, and then in the message that carries it. */
 typedef struct {
     cake__list_t link;
     size_t len;
+    bool is_repeated; /* One message has already failed to deliver the reply. */
     uint8_t bytes[];
 } reply_t;
 
@@ -36,6 +79,31 @@ static inline cake_hlc_t clock_now(const cake_store_t *store)
 {
     return cake__max_u64(cake_hlc_from_parts(cake__wall_ms(store->env), 0), cake_clock_last(&store->node->clock));
 }
+
+static inline bool is_queued(const request_t *request)
+{
+    return !request->is_sent && request->timer.is_armed && cake__list_is_linked(&request->queue_link);
+}
+
+/* Takes the request from its voter, and lets the next flush choose a voter. */
+void cake__forward_make_due(request_t *request);
+
+unsigned cake__tickets_count(const cake__stripes_t *stripes);
+void cake__tickets_draw(request_t *request);
+
+/* Returns whether the write may go to its chosen voter. Until `is_sending`, a write may queue behind earlier writes. */
+bool cake__tickets_have_turn(const request_t *request, bool is_sending);
+
+/* Returns whether a later write waits for a reply. Only that reply shows whether this write may be sent again. */
+bool cake__tickets_are_followed(const request_t *request);
+
+/* Makes the next write of each stripe due, if that write is pausing. */
+void cake__tickets_wake_next(const request_t *request);
+
+void cake__tickets_return(request_t *request, bool may_have_run);
+
+/* Returns whether the shard has left this node, although writes of this node still wait for their timestamps here. */
+bool cake__shard_has_staged_writes(cake__store_shard_t *shard);
 
 /* Passes the reply or the refusal of a voter to the request that has sent this tag, unless that request has ended. */
 void cake__forward_take_reply(cake_store_t *store, uint16_t voter, uint64_t id, int refusal, cake_slice_t body);

@@ -33,6 +33,7 @@ bool cake__forward_send_reply(cake_store_t *store, cake__peer_t *origin, uint64_
         cake__forward_take_reply(store, store->node->id, id, refusal, body);
         return true;
     }
+    origin->sharding.refusals += refusal != 0;
     const size_t most = body.len + 2 + sizeof id + CAKE__VARINT_MAX;
     reply_t *reply = store->state == CAKE__STORE_RUNNING ? cake__malloc(store->alloc, sizeof *reply + most) : NULL;
     if (reply == NULL)
@@ -43,6 +44,7 @@ bool cake__forward_send_reply(cake_store_t *store, cake__peer_t *origin, uint64_
     cake__put_u8(&out, (uint8_t)-refusal);
     cake__put_string(&out, body);
     reply->len = out.len;
+    reply->is_repeated = false;
     cake__list_init(&reply->link);
     cake__list_push_back(&origin->sharding.replies, &reply->link);
     forwarding_of(store)->voter_bytes += sizeof *reply + reply->len;

@@ -13,6 +13,7 @@
 #include "store/sharding/poll.h"
 
 #include "base/random.h"
+#include "rpc/resume.h"
 #include "store/catching_up/pulse.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"
@@ -477,9 +478,13 @@ static bool may_send_digest(const cake__peer_t *peer)
            cake__peer_understands(peer, CAKE__FEATURE_KEYSPACE_CHANGES);
 }
 
+/* Any peer may get the next forwarded request, so a connection that has broken silently is replaced in advance. */
 static void poll_peer(cake__peer_t *peer)
 {
     cake_store_t *store = peer->store;
+    cake_channel_t *channel;
+    if (peer->has_store && peer->status == CAKE_ALIVE && cake_node_channel(store->node, peer->node_id, &channel) == 0)
+        cake__channel_probe(channel);
     if (peer->sharding.is_polling || !peer->has_store || !cake__peer_is_there(peer))
         return;
     if (cake__now_ns(store->env) < peer->sharding.poll_all_ns) {

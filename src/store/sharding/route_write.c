@@ -86,14 +86,20 @@ static void send_part(parts_t *parts, cake__store_shard_t *shard, const uint64_t
     cake__put_u8(&out, (uint8_t)write->level);
     cake__put_u8(&out, write->is_drop);
     cake__put_varint(&out, count);
-    for (size_t i = 0; i < count; i++)
-        put_edit(&out, &write->items[entries == NULL ? i : (uint32_t)entries[i]]);
+    cake__stripes_t stripes;
+    memset(&stripes, write->is_drop ? UINT8_MAX : 0, sizeof stripes);
+    for (size_t i = 0; i < count; i++) {
+        const cake__write_item_t *item = &write->items[entries == NULL ? i : (uint32_t)entries[i]];
+        put_edit(&out, item);
+        cake__stripes_add(&stripes, cake__record_slot(item->value.key));
+    }
     const uint64_t now_ns = cake__min_u64(cake__now_ns(write->store->env), write->deadline_ns);
     const cake__forward_request_t request = {.kind = CAKE__FORWARD_WRITE,
                                              .body = cake__buf_slice(&out),
                                              .timeout_ms = (write->deadline_ns - now_ns) / CAKE_NS_PER_MS + 1,
                                              .is_immediate = true,
-                                             .is_local_quorum = write->level == CAKE_LOCAL_QUORUM};
+                                             .is_local_quorum = write->level == CAKE_LOCAL_QUORUM,
+                                             .stripes = stripes};
     parts->pending++;
     const int err = out.err != 0 ? out.err : cake__shard_forward(shard, &request, on_part_done, parts);
     if (err != 0) {
@@ -174,7 +180,7 @@ static bool route_to_keyspace(cake__write_call_t *write, cake__sharded_t *keyspa
         reject(write, CAKE_EINVAL, text);
     } else if (write->is_drop || other_slot != slot) {
         forward_write(write, keyspace, NULL);
-    } else if (!cake__shard_is_local(shard)) {
+    } else if (!cake__shard_is_local(shard) || !cake__shard_admit_write(shard, slot)) {
         forward_write(write, keyspace, shard);
     } else {
         write->shard = shard;

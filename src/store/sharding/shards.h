@@ -26,6 +26,7 @@
 #include "store/store.h"
 
 #define CAKE__SHARD_CLOSED (UINT32_C(1) << 31)
+#define CAKE__STRIPES      256u /* The hash slots of a shard form this many stripes, which order the forwarded writes. */
 
 /* This struct holds what the polls of the current epoch have shown about another member. */
 typedef struct cake__member_progress {
@@ -80,6 +81,8 @@ typedef struct cake__store_shard {
     uint64_t scan_ns;   /* The latest quorum scan of this node began at this time (forward.h). */
     cake__shard_size_t size;
     cake__shard_sample_t sample;
+    struct cake__write_ticket *last_tickets[CAKE__STRIPES]; /* These unfinished writes are the latest ones. */
+    bool may_have_staged; /* A write that was not forwarded may still wait for its timestamp. */
 } cake__store_shard_t;
 
 /* A sharded keyspace lives as long as its store, even after it has left the plan, because other threads may still use
@@ -116,7 +119,7 @@ typedef struct cake__store_sharding {
     uint64_t renumbered; /* A node with an older version than this one gives the shards other numbers. */
     uint64_t stored_version;
     bool is_storing;
-    bool is_fetching;
+    uint64_t next_fetch_ns;       /* Until this time, the node waits for the peer that it has asked for the plan. */
     int plan_err;                 /* The latest plan could not be followed because of this error. */
     cake__store_shard_t **shards; /* These are all shards of the plan, by their numbers. */
     size_t shard_count;

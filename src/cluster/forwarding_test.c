@@ -1,0 +1,262 @@
+/* Tests of the order of forwarded writes, and of forwarding on slow and broken connections. Node 4 is the origin. */
+#include <stdlib.h>
+
+#include "cluster/imposed_layout_test.h"
+#include "sim/env/world.h"
+#include "store/sharding/route.h"
+
+#define ORIGIN  4
+#define PENDING 1
+
+static void open_with_voters(voting_t *voting, const char *voters)
+{
+    open_without_planner(voting);
+    impose(voting, "1234", CAKE__SHARD_STABLE, voters, "", "");
+    pass_ms(voting, 3000);
+}
+
+static void note_error(const cake_result_t *result, void *err)
+{
+    *(int *)err = result->err;
+    for (size_t i = 0; i < result->doc_count; i++)
+        cake_doc_free(result->docs[i]);
+}
+
+static void start_put(voting_t *voting, const char *key, const char *value, int *err)
+{
+    *err = PENDING;
+    assert_int_equal(cake_store_put_async(store_at(voting, ORIGIN), "ks", cake_key_str(key), value, strlen(value),
+                                          CAKE_NONE, note_error, err),
+                     0);
+}
+
+static cake__host_t *host_of(voting_t *voting, uint32_t id)
+{
+    return cake__world_host(voting->cluster.world, id);
+}
+
+static void slow_down(voting_t *voting, uint64_t one_way_ms)
+{
+    cake__world_slow_link(voting->cluster.world, 1, ORIGIN, one_way_ms * CAKE_NS_PER_MS);
+    cake__world_slow_link(voting->cluster.world, ORIGIN, 1, one_way_ms * CAKE_NS_PER_MS);
+}
+
+/* ---- Order ---- */
+
+typedef struct {
+    int arrivals;
+    int last; /* The writes from the second one to this one are refused. The first write has the number 0. */
+} refusals_t;
+
+static void refuse_some(cake__forwarded_t *request, void *arg)
+{
+    refusals_t *refusals = arg;
+    const int number = refusals->arrivals++;
+    if (number > 0 && number <= refusals->last)
+        cake__forwarded_refuse(request, CAKE_EBUSY);
+    else
+        cake__serve_write(request, NULL);
+}
+
+static void a_refused_write_never_replaces_a_later_one(void **state)
+{
+    for (int refused = 1; refused <= 3; refused++) {
+        voting_t voting = {0};
+        int errs[3], leader;
+        refusals_t refusals = {.last = refused};
+        open_with_voters(&voting, "1");
+        cake__forward_handle(store_at(&voting, 1), CAKE__FORWARD_WRITE, refuse_some, &refusals);
+        start_put(&voting, "other", "value", &leader); /* The next three writes share the second message. */
+        start_put(&voting, "key", "first", &errs[0]);
+        start_put(&voting, "key", "second", &errs[1]);
+        start_put(&voting, "key", "third", &errs[2]);
+        pass_ms(&voting, 500);
+        for (int i = 0; i < 3; i++)
+            assert_int_equal(errs[i], i < refused && refused < 3 ? CAKE_EBUSY : 0);
+        assert_text(&voting.cluster, 1, "key", "third");
+        voting_close(&voting);
+    }
+}
+
+typedef struct {
+    int arrivals;
+    cake__forwarded_t *held;
+} holding_t;
+
+static void hold_third_and_refuse_second(cake__forwarded_t *request, void *arg)
+{
+    holding_t *holding = arg;
+    if (++holding->arrivals == 2)
+        cake__forwarded_refuse(request, CAKE_EBUSY);
+    else if (holding->arrivals == 3)
+        holding->held = request;
+    else
+        cake__serve_write(request, NULL);
+}
+
+static int serve_held(void *arg)
+{
+    cake__serve_write(((holding_t *)arg)->held, NULL);
+    return 0;
+}
+
+static void a_refused_write_waits_for_the_reply_to_a_later_one(void **state)
+{
+    voting_t voting = {0};
+    holding_t holding = {0};
+    int errs[3];
+    open_with_voters(&voting, "1");
+    cake__forward_handle(store_at(&voting, 1), CAKE__FORWARD_WRITE, hold_third_and_refuse_second, &holding);
+    for (int i = 0; i < 3; i++)
+        start_put(&voting, "key", i == 2 ? "last" : "early", &errs[i]);
+    pass_ms(&voting, 300);
+    assert_int_equal(holding.arrivals, 3);
+    assert_int_equal(cake__store_run(store_at(&voting, 1), serve_held, &holding), 0);
+    pass_ms(&voting, 300);
+    assert_true(errs[0] == 0 && errs[1] == CAKE_EBUSY && errs[2] == 0);
+    assert_text(&voting.cluster, 1, "key", "last");
+    voting_close(&voting);
+}
+
+/* The first write is on its way to node 1 while the origin becomes the second voter. */
+static void a_local_write_waits_for_a_forwarded_write_to_its_key(void **state)
+{
+    voting_t voting = {0};
+    int first, second, other;
+    open_with_voters(&voting, "1");
+    slow_down(&voting, 400);
+    start_put(&voting, "key", "first", &first);
+    pass_ms(&voting, 10);
+    impose(&voting, "1234", CAKE__SHARD_STABLE, "14", "", "");
+    pass_ms(&voting, 50);
+    start_put(&voting, "key", "second", &second);
+    start_put(&voting, "other", "value", &other);
+    pass_ms(&voting, 50);
+    assert_true(first == PENDING && second == PENDING && other == 0);
+    pass_ms(&voting, 5000);
+    assert_true(first == 0 && second == 0);
+    assert_text(&voting.cluster, 1, "key", "second");
+    voting_close(&voting);
+}
+
+static void a_forwarded_write_waits_for_the_disk_of_a_former_replica(void **state)
+{
+    voting_t voting = {0};
+    int blocker, first, second;
+    refusing_t disk;
+    open_without_planner(&voting);
+    crash(&voting, ORIGIN);
+    refuse_documents(voting.cluster.members[ORIGIN].storage, &disk, 0);
+    disk.ops.flags &= ~CAKE_STORAGE_INLINE;
+    cluster_start(&voting.cluster, ORIGIN);
+    impose(&voting, "1234", CAKE__SHARD_STABLE, "14", "", "");
+    pass_ms(&voting, 10000);
+    cake__host_hang_disk(host_of(&voting, ORIGIN), true);
+    start_put(&voting, "other", "value", &blocker);
+    pass_ms(&voting, 10);
+    start_put(&voting, "key", "first", &first);
+    pass_ms(&voting, 10);
+    impose(&voting, "1234", CAKE__SHARD_STABLE, "1", "", "4");
+    start_put(&voting, "key", "second", &second);
+    pass_ms(&voting, 300);
+    assert_int_equal(first, PENDING);
+    cake__host_hang_disk(host_of(&voting, ORIGIN), false);
+    pass_ms(&voting, 5000);
+    assert_int_equal(second, 0);
+    assert_text(&voting.cluster, 1, "key", "second");
+    voting_close(&voting);
+}
+
+/* ---- Slow and broken connections ---- */
+
+static void requests_need_one_round_trip_while_earlier_messages_are_in_flight(void **state)
+{
+    voting_t voting = {0};
+    int errs[20], read = PENDING;
+    open_with_voters(&voting, "1");
+    assert_int_equal(put_text(&voting.cluster, ORIGIN, "other", "value", CAKE_NONE), 0);
+    pass_ms(&voting, 100);
+    slow_down(&voting, 100);
+    for (size_t i = 0; i < CAKE_COUNT_OF(errs); i++)
+        start_put(&voting, "key", "value", &errs[i]);
+    pass_ms(&voting, 20);
+    assert_int_equal(cake_store_get_async(store_at(&voting, ORIGIN), "ks", cake_key_str("other"), note_error, &read),
+                     0);
+    pass_ms(&voting, 250);
+    assert_int_equal(read, 0);
+    pass_ms(&voting, 200); /* The writes of a hot key wait for the first one, and then share a message. */
+    for (size_t i = 0; i < CAKE_COUNT_OF(errs); i++)
+        assert_int_equal(errs[i], 0);
+    voting_close(&voting);
+}
+
+static void break_all_connections_silently(voting_t *voting)
+{
+    CAKE_LIST_FOR_EACH(link, &voting->cluster.world->connections)
+    {
+        cake__connection_t *connection = CAKE_CONTAINER_OF(link, cake__connection_t, in_world);
+        connection->pipes[0].is_black = connection->pipes[1].is_black = true;
+    }
+}
+
+static void idle_connections_that_have_broken_silently_are_replaced(void **state)
+{
+    voting_t voting = {0};
+    open_with_voters(&voting, "1");
+    break_all_connections_silently(&voting);
+    pass_ms(&voting, 2000);
+    assert_int_equal(put_text(&voting.cluster, ORIGIN, "key", "value", CAKE_NONE), 0);
+    voting_close(&voting);
+}
+
+static void a_reply_is_repeated_on_a_new_connection(void **state)
+{
+    voting_t voting = {.cluster.options.timeout_ms = 5000};
+    holding_t holding = {.arrivals = 2};
+    int err;
+    open_with_voters(&voting, "1");
+    cake__forward_handle(store_at(&voting, 1), CAKE__FORWARD_WRITE, hold_third_and_refuse_second, &holding);
+    start_put(&voting, "key", "value", &err);
+    pass_ms(&voting, 100);
+    break_all_connections_silently(&voting);
+    assert_int_equal(cake__store_run(store_at(&voting, 1), serve_held, &holding), 0);
+    pass_ms(&voting, 6000);
+    assert_int_equal(err, 0);
+    voting_close(&voting);
+}
+
+static int hear_of_plan(void *arg)
+{
+    cake__peer_t *peer = arg;
+    cake__plan_heard(peer, peer->store->sharding->version + 1);
+    return 0;
+}
+
+/* The responses of nodes 2 and 3 count only after node 1 has their plan. */
+static void a_source_of_the_plan_that_hangs_delays_no_quorum(void **state)
+{
+    voting_t voting = {.cluster.options.timeout_ms = 1000};
+    open_with_voters(&voting, "123");
+    impose(&voting, "234", CAKE__SHARD_STABLE, "123", "", "");
+    cake__host_pause(host_of(&voting, 4));
+    assert_int_equal(cake__store_run(store_at(&voting, 1), hear_of_plan, cake__peer_find(store_at(&voting, 1), 4)), 0);
+    assert_int_equal(put_text(&voting.cluster, 1, "key", "value", CAKE_QUORUM), 0);
+    cake__host_resume(host_of(&voting, 4));
+    voting_close(&voting);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_refused_write_never_replaces_a_later_one),
+        cmocka_unit_test(a_refused_write_waits_for_the_reply_to_a_later_one),
+        cmocka_unit_test(a_local_write_waits_for_a_forwarded_write_to_its_key),
+        cmocka_unit_test(a_forwarded_write_waits_for_the_disk_of_a_former_replica),
+        cmocka_unit_test(requests_need_one_round_trip_while_earlier_messages_are_in_flight),
+        cmocka_unit_test(idle_connections_that_have_broken_silently_are_replaced),
+        cmocka_unit_test(a_reply_is_repeated_on_a_new_connection),
+        cmocka_unit_test(a_source_of_the_plan_that_hangs_delays_no_quorum),
+    };
+    cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

@@ -1,0 +1,128 @@
+/* forward_order.c keeps the order of the writes that this node forwards to one key.
+ *
+ * The voter assigns the timestamps, so a write that arrives late wins. A write therefore leaves only if each earlier
+ * write of its stripes has finished, has been started by the same voter, or is ahead of it in the same message.
+ *
+ * A voter nearly always accepts or refuses consecutive writes together, and the origin then repeats them in their
+ * order. If the voter refuses a write and runs a later one, the earlier write is *overtaken*. That write fails with its
+ * refusal, because a repetition would replace the newer value. */
+#include "store/replicas/peers.h"
+#include "store/sharding/forward_private.h"
+#include "store/writing/write.h"
+
+unsigned cake__tickets_count(const cake__stripes_t *stripes)
+{
+    unsigned count = 0;
+    for (size_t i = 0; i < CAKE_COUNT_OF(stripes->words); i++)
+        count += (unsigned)__builtin_popcountll(stripes->words[i]);
+    return count;
+}
+
+void cake__tickets_draw(request_t *request)
+{
+    ticket_t **last = request->shard->last_tickets;
+    for (unsigned i = 0; i < CAKE_COUNT_OF(request->spec.stripes.words); i++) {
+        for (uint64_t rest = request->spec.stripes.words[i]; rest != 0; rest &= rest - 1) {
+            const unsigned stripe = i * 64 + (unsigned)__builtin_ctzll(rest);
+            ticket_t *ticket = &request->tickets[request->ticket_count++];
+            *ticket = (ticket_t){.earlier = last[stripe], .request = request, .stripe = stripe};
+            if (ticket->earlier != NULL)
+                ticket->earlier->later = ticket;
+            last[stripe] = ticket;
+        }
+    }
+}
+
+/* This node starts its own writes immediately, so they need no common message. */
+static bool may_follow(const request_t *request, const request_t *earlier, bool is_sending)
+{
+    const cake__peer_t *peer = request->peer;
+    if (earlier->peer != peer)
+        return false;
+    if (peer == NULL || earlier->is_started)
+        return earlier->is_sent;
+    return is_sending ? earlier->is_sent && earlier->message == peer->sharding.message_count : is_queued(earlier);
+}
+
+bool cake__tickets_have_turn(const request_t *request, bool is_sending)
+{
+    for (const ticket_t *ticket = request->tickets; ticket < request->tickets + request->ticket_count; ticket++) {
+        if (ticket->earlier != NULL && !may_follow(request, ticket->earlier->request, is_sending))
+            return false;
+    }
+    return true;
+}
+
+/* A write that queues behind another one relies on the search of that write. No write that has never been sent precedes
+ * a sent one, so the search stops there. */
+bool cake__tickets_are_followed(const request_t *request)
+{
+    for (const ticket_t *ticket = request->tickets; ticket < request->tickets + request->ticket_count; ticket++) {
+        if (ticket->earlier != NULL && !ticket->earlier->request->is_sent)
+            continue;
+        for (const ticket_t *later = ticket->later; later != NULL && later->request->stamp_limit != 0;
+             later = later->later) {
+            if (later->request->is_sent)
+                return true;
+        }
+    }
+    return false;
+}
+
+static void wake(const ticket_t *ticket)
+{
+    if (ticket != NULL && !ticket->request->is_sent && !cake__list_is_linked(&ticket->request->queue_link))
+        cake__forward_make_due(ticket->request);
+}
+
+void cake__tickets_wake_next(const request_t *request)
+{
+    for (unsigned i = 0; i < request->ticket_count; i++)
+        wake(request->tickets[i].later);
+}
+
+static void overtake(ticket_t *latest)
+{
+    for (ticket_t *ticket = latest; ticket != NULL && !ticket->is_passed; ticket = ticket->earlier)
+        ticket->is_passed = ticket->request->is_overtaken = true;
+}
+
+void cake__tickets_return(request_t *request, bool may_have_run)
+{
+    for (ticket_t *ticket = request->tickets; ticket < request->tickets + request->ticket_count; ticket++) {
+        if (may_have_run)
+            overtake(ticket->earlier);
+        if (ticket->earlier != NULL)
+            ticket->earlier->later = ticket->later;
+        if (ticket->later != NULL)
+            ticket->later->earlier = ticket->earlier;
+        else
+            request->shard->last_tickets[ticket->stripe] = ticket->earlier;
+        wake(ticket->later);
+    }
+    request->ticket_count = 0;
+}
+
+bool cake__shard_admit_write(cake__store_shard_t *shard, unsigned slot)
+{
+    ticket_t *last = shard->last_tickets[slot % CAKE__STRIPES];
+    if (last != NULL && (last->request->peer != NULL || !last->request->is_sent))
+        return false;
+    overtake(last);
+    shard->may_have_staged = true;
+    return true;
+}
+
+bool cake__shard_has_staged_writes(cake__store_shard_t *shard)
+{
+    if (!shard->may_have_staged || cake__shard_is_local(shard))
+        return false;
+    CAKE_LIST_FOR_EACH(link, &shard->store->writing->calls)
+    {
+        const cake__write_call_t *write = CAKE_CONTAINER_OF(link, cake__write_call_t, link);
+        if (write->shard == shard && write->phase == CAKE__WRITE_STAGED)
+            return true;
+    }
+    shard->may_have_staged = false;
+    return false;
+}
