@@ -390,6 +390,7 @@ static int write_local(cake__set_change_t *change, const cake_id_t *id, bool is_
     int err = cake__orswot_next_hlc(set, change->wall_ms, &record.hlc);
     if (err != 0)
         return err;
+    version = version < record.hlc ? version : 0;
     if (version != 0 && record.hlc - version > CAKE__SINCE_MAX)
         return CAKE_EDRIFT;
     cake__set_since(&record, version == 0 ? 0 : record.hlc - version);
@@ -463,9 +464,15 @@ int cake__change_delete_as_of(cake__set_change_t *change, const cake_id_t *id, c
     return write_as_of(change, id, true, version, tag, out);
 }
 
+/* Another replica may still hold a tombstone that this one has purged, and would then keep another record than this
+ * one. A new key is therefore written above the purge horizon (I1). */
 int cake__change_put_as_of(cake__set_change_t *change, const cake_id_t *id, cake_hlc_t version, void *tag,
                            cake_record_t *out)
 {
+    const cake_hlc_t horizon = cake__orswot_summary(change->set)->horizon;
+    cake_record_t present;
+    if (version <= horizon && !cake__change_find(change, id, &present, NULL))
+        version = horizon + 1;
     return write_as_of(change, id, false, version, tag, out);
 }
 

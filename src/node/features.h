@@ -53,7 +53,8 @@
  *                     compares the digests of shards (store/sharding/poll.c)
  *   READ_BARRIERS     answers read barriers (store/reading/barrier.h), and runs them for forwarded requests
  *   REPLACED_DISKS    lists the replaced disks of the replicas when it exchanges registries
- *                     (store/replicas/registry.c) */
+ *                     (store/replicas/registry.c)
+ *   BACKDATING        obeys cake_write_options_t.as_of in forwarded calls of data types and Redis commands */
 #define CAKE__FEATURES(X)                                                                                              \
     X(TELLS, 0, "versions")                                                                                            \
     X(SETTLES, 1, "settling")                                                                                          \
@@ -81,7 +82,8 @@
     X(CROSS_SHARD, 38, "commands and scripts across shards")                                                           \
     X(KEYSPACE_CHANGES, 39, "changes and deletions of sharded keyspaces")                                              \
     X(READ_BARRIERS, 40, "consistency levels for scans and types")                                                     \
-    X(REPLACED_DISKS, 41, "lists of replaced disks")
+    X(REPLACED_DISKS, 41, "lists of replaced disks")                                                                   \
+    X(BACKDATING, 42, "restores of missing keys into shards")
 
 typedef enum cake__feature {
 #define CAKE__FEATURE_ENUM(name, bit, text) CAKE__FEATURE_##name = (bit),

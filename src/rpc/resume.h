@@ -39,7 +39,7 @@ void cake__channel_resume_stop(cake_channel_t *channel);
  * Only the event loop thread may call this function. */
 void cake__channel_peer_heard(cake_channel_t *channel, bool is_regular);
 
-/* Checks the connection if nothing has arrived on it for a second. Only the event loop thread may call this function. */
+/* Checks the connection if nothing has arrived on it for a second. The call belongs on the event loop thread. */
 void cake__channel_probe(cake_channel_t *channel);
 
 /* Returns whether an outage has ended so recently that the connections to and from the peer may still be stuck. */

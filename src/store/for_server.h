@@ -16,4 +16,7 @@ uint64_t cake__store_sharded_serial(const cake_store_t *store, const char *keysp
  * function. */
 uint64_t cake__store_damaged_documents(cake_store_t *store);
 
+/* Returns the current time for cake_write_options_t.as_of, or 0 if a node is too old for that. The call blocks. */
+cake_hlc_t cake__store_restore_point(cake_store_t *store);
+
 #endif

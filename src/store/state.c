@@ -3,6 +3,7 @@
 #include "store/documents/keyspace.h"
 #include "store/for_server.h"
 #include "store/reading/read.h"
+#include "store/replicas/features.h"
 #include "store/replicas/join.h"
 #include "store/replicas/peers.h"
 #include "store/sending/distributor.h"
@@ -191,4 +192,27 @@ int cake_store_keyspaces(cake_store_t *store, cake_name_fn fn, void *arg)
         err = fn(arg, request.infos[i].name);
     free_keyspaces(&request);
     return err;
+}
+
+typedef struct {
+    cake_store_t *store;
+    cake_hlc_t point;
+} restore_point_t;
+
+/* The clock does not advance, because a wrong time would otherwise spread whenever a client asks for the status. */
+static int take_restore_point(void *arg)
+{
+    restore_point_t *request = arg;
+    cake_store_t *store = request->store;
+    if (cake__replicas_understand(store, store->sharded != NULL ? CAKE__FEATURE_BACKDATING : CAKE__FEATURE_FORMAT_2))
+        request->point = cake__max_u64(cake_hlc_from_parts(cake__wall_ms(store->env), 0),
+                                       cake_clock_last(cake_node_clock(store->node))) +
+                         1;
+    return 0;
+}
+
+cake_hlc_t cake__store_restore_point(cake_store_t *store)
+{
+    restore_point_t request = {store};
+    return cake__store_run(store, take_restore_point, &request) == 0 ? request.point : 0;
 }

@@ -3,21 +3,28 @@
  *   a checked copy of the backup ─▶ keys (backup/contents.h) ─▶ batches ─▶ the cluster (migration/destination.h)
  *
  * The keys are read twice. The first pass prints the plan, and finds the keys that the cluster cannot hold. The second
- * pass asks again which keys exist, just before it writes each batch, because clients keep writing. */
+ * pass asks again which keys exist, just before it writes each batch, because clients keep writing.
+ *
+ * In always-available data, a client can still create a key between the question and the write. The restored keys
+ * therefore get the timestamp of a *restore point* before the question, and lose against all later writes. */
 #include "cli/restore_part.h"
 
 #include "backup/source.h"
 #include "client/ask.h"
+#include "common/clock.h"
 #include "common/lines.h"
 #include "common/phrase.h"
 #include "common/progress.h"
 #include "migration/register_copy.h"
 
 #include <stdio.h>
+#include <time.h>
 
 #define BATCH_BYTES (1u << 20)
 #define SHOWN_MAX   20u /* Without --dry-run, the plan names this many keys. */
-#define TITLE_MAX   (CAKE_KEYSPACE_NAME_MAX + 32)
+/* A write from before a restore point has been acknowledged after this time, or has reached the default timeout. */
+#define POINT_AGE_MS 2000u
+#define TITLE_MAX    (CAKE_KEYSPACE_NAME_MAX + 32)
 
 static const char *const redis_flags[] = {"redis", "redis-ca", "redis-user", "redis-password", NULL};
 
@@ -29,6 +36,8 @@ typedef struct {
     char uuid[CAKE_UUID_TEXT_MAX];
     destination_t *destination;
     bool is_writing;
+    char next_point[CAKE_HLC_TEXT_MAX]; /* This is the latest restore point. It is empty if the cluster has none. */
+    uint64_t next_point_ms;             /* That point is old enough at this time. */
     progress_t *progress;       /* Only the load of a whole database has this member. No client can see its keys yet. */
     uint64_t missing, existing; /* These members count the keys of the current pass. */
 } restore_t;
@@ -76,6 +85,33 @@ static int write_batch(const restore_t *restore)
     return status;
 }
 
+static int fetch_status(restore_t *restore)
+{
+    json_t *state = NULL;
+    const int status = fetch_json(restore->job.args, "GET", "/status", &state);
+    const json_t *node = json_object_get(state, "node");
+    snprintf(restore->uuid, sizeof restore->uuid, "%s", text_of(node, "cluster_uuid"));
+    const char *point = json_string_value(json_object_get(node, "restore_point"));
+    snprintf(restore->next_point, sizeof restore->next_point, "%s", point != NULL ? point : "");
+    restore->next_point_ms = monotonic_ms() + POINT_AGE_MS;
+    json_decref(state);
+    return status;
+}
+
+/* The point advances, because replicas accept a write more slowly if it is older than their purged tombstones. */
+static int advance_point(restore_t *restore)
+{
+    destination_t *destination = restore->destination;
+    if (!restore->is_writing || !destination->merges || destination->replaces || restore->next_point[0] == 0)
+        return 0;
+    while (destination->as_of[0] == 0 && monotonic_ms() < restore->next_point_ms)
+        nanosleep(&(struct timespec){.tv_nsec = 20000000}, NULL);
+    if (monotonic_ms() < restore->next_point_ms)
+        return 0;
+    memcpy(destination->as_of, restore->next_point, sizeof destination->as_of);
+    return fetch_status(restore);
+}
+
 static int finish_batch(restore_t *restore)
 {
     destination_t *destination = restore->destination;
@@ -83,7 +119,8 @@ static int finish_batch(restore_t *restore)
     const bool shows_all = args_has(destination->args, "dry-run");
     if (batch->count == 0)
         return 0;
-    int status = destination->ops->probe(destination);
+    int status = advance_point(restore);
+    status = status != 0 ? status : destination->ops->probe(destination);
     if (status == 0 && batch->values.failed)
         status = fail(destination->args, EXIT_OTHER, "out of memory");
     if (status == 0 && restore->is_writing)
@@ -223,6 +260,9 @@ static int restore_keys(restore_t *restore, const cake__backup_info_t *info)
         return fail(args, status, "nothing was changed");
     if ((status = print_plan(restore, info)) != 0 || args_has(args, "dry-run"))
         return status;
+    if (restore->destination->merges && !restore->destination->replaces && restore->next_point[0] == 0)
+        fail(args, 0,
+             "warning: a node is older than 0.6.0, so the restore can overwrite keys that clients create meanwhile");
     if (count_writes(restore) > 0 && (status = run_pass(restore, &restore->contents, true)) != 0)
         return fail(args, status,
                     "stopped after %s; run the command again, and restore any incomplete key with --replace",
@@ -345,12 +385,10 @@ static int find_database(restore_t *restore, const json_t *databases)
 
 static int ask_cluster(restore_t *restore)
 {
-    json_t *state = NULL, *session = NULL;
-    int status = fetch_json(restore->job.args, "GET", "/status", &state);
-    snprintf(restore->uuid, sizeof restore->uuid, "%s", text_of(json_object_get(state, "node"), "cluster_uuid"));
+    json_t *session = NULL;
+    int status = fetch_status(restore);
     status = status != 0 ? status : fetch_json(restore->job.args, "GET", "/session", &session);
     status = status != 0 ? status : find_database(restore, json_object_get(session, "databases"));
-    json_decref(state);
     json_decref(session);
     return status;
 }

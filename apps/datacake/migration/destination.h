@@ -10,6 +10,7 @@
 
 #include "client/client.h"
 
+#include <datacake/hlc.h>
 #include <datacake/rdb.h>
 
 #define BATCH_KEYS_MAX 2000u
@@ -67,6 +68,9 @@ struct destination {
     const args_t *args;
     bool replaces;
     bool has_atomic_keys; /* A failed write leaves no key incomplete. */
+    bool merges;          /* The data is always available, so no condition can see the writes of all nodes. */
+    char as_of
+        [CAKE_HLC_TEXT_MAX]; /* Unless this timestamp is empty, the writes must lose against all writes after it. */
     key_batch_t batch;
     uint64_t overtaken; /* Clients have created this many keys between the probe and the write, and have kept them. */
 };

@@ -236,7 +236,12 @@ static int clear_collection(keyspace_t *keyspace, line_kind_t kind, cake_slice_t
 static int send_lines(keyspace_t *keyspace)
 {
     response_t response;
+    const char *as_of = keyspace->base.as_of;
     begin_path(keyspace, LINE_DOCUMENT);
+    if (*as_of != 0) {
+        text_add(&keyspace->path, "?as_of=");
+        percent_encode(&keyspace->path, as_of, strlen(as_of));
+    }
     client_set_headers(keyspace->client, "Content-Type: application/x-ndjson\r\n");
     int status = request(keyspace, "POST", &keyspace->body, &response);
     client_set_headers(keyspace->client, NULL);
@@ -313,6 +318,7 @@ int destination_open_keyspace(const args_t *args, const char *name, bool has_reg
     *out = &keyspace->base;
     keyspace->base.ops = has_registers ? &registers : &lines;
     keyspace->base.args = args;
+    keyspace->base.merges = !has_registers;
     keyspace->keyspace = name;
     keyspace->has_registers = has_registers;
     return client_from_args(args, &keyspace->client);

@@ -186,6 +186,10 @@ static int write_batch(destination_t *destination)
     database_t *database = (database_t *)destination;
     loader_t *loader = &database->loader;
     loader->keeps_existing = !destination->replaces;
+    loader->is_backdated = destination->as_of[0] != 0;
+    if (loader->is_backdated &&
+        !target_write(loader->target, database->db, WORDS(WORD("CLIENT"), WORD("BACKDATE"), WORD(destination->as_of))))
+        return report(database, CAKE_ECANCELED);
     const int status = load_batch(database, true);
     if (status != 0)
         loader_abandon(loader);
@@ -237,7 +241,9 @@ int destination_open_database(const args_t *args, unsigned db, destination_t **o
     if (!target_open(&database->addresses, &database->problem, &database->loader.target) ||
         !loader_check_db(database->loader.target, db))
         return report(database, CAKE_ECANCELED);
-    database->base.has_atomic_keys = target_mode(database->loader.target, db) == DB_CONSISTENT;
+    const db_mode_t mode = target_mode(database->loader.target, db);
+    database->base.has_atomic_keys = mode == DB_CONSISTENT;
+    database->base.merges = mode != DB_CONSISTENT && mode != DB_STRONG;
     const uint64_t value_max = database->loader.target->value_max;
     database->loader.atomic_bytes = value_max < ATOMIC_BYTES ? (size_t)value_max : ATOMIC_BYTES;
     return 0;

@@ -120,9 +120,32 @@ static bool arguments_are_full(const argument_list_t *list)
     return list->count >= ARGUMENTS_MAX || list->bytes.len >= ARGUMENTS_BYTES;
 }
 
-/* Queues a command that consists of `head` and the arguments, and empties the list. */
-static bool arguments_flush(target_t *target, argument_list_t *list, resp_words_t head)
+static bool on_creation_reply(void *arg, target_reply_t *answered)
 {
+    loader_t *loader = arg;
+    const bool exists = answered->reply->type == REDIS_REPLY_NIL || reply_has_code(answered->reply, "BUSYKEY");
+    loader->kept += exists;
+    return exists || target_require_success(loader->target, answered);
+}
+
+static bool on_continuation_reply(void *arg, target_reply_t *answered)
+{
+    const loader_t *loader = arg;
+    return reply_has_code(answered->reply, "BUSYKEY") || target_require_success(loader->target, answered);
+}
+
+/* The node refuses all commands for a key that a client has created, and only the first one counts that key. */
+static target_reply_fn next_reply_fn(loader_t *loader)
+{
+    const bool is_first = !loader->has_begun;
+    loader->has_begun = true;
+    return !loader->is_backdated ? NULL : is_first ? on_creation_reply : on_continuation_reply;
+}
+
+/* Queues a command that consists of `head` and the arguments, and empties the list. */
+static bool arguments_flush(loader_t *loader, argument_list_t *list, resp_words_t head)
+{
+    target_t *target = loader->target;
     if (list->count == 0)
         return true;
     text_t *out = target_begin(target, list->db);
@@ -135,15 +158,14 @@ static bool arguments_flush(target_t *target, argument_list_t *list, resp_words_
     out->failed |= list->bytes.failed;
     text_clear(&list->bytes);
     list->count = 0;
-    return target_end(target, NULL, NULL);
+    return target_end(target, next_reply_fn(loader), loader);
 }
 
 static bool elements_flush(loader_t *loader)
 {
     const cake_rdb_record_t *key = loader->key;
     loader->elements.db = key->db;
-    return arguments_flush(loader->target, &loader->elements,
-                           WORDS(WORD(redis_types[key->type].add_command), key->name));
+    return arguments_flush(loader, &loader->elements, WORDS(WORD(redis_types[key->type].add_command), key->name));
 }
 
 /* ---- Keys that are written with one command ---------------------------------------------------------------------- */
@@ -160,14 +182,6 @@ static bool whole_key_send(target_t *target, unsigned db, const sorted_item_t *k
     return target_write(target, db, WORDS(WORD("SET"), key->name, key->value));
 }
 
-static bool on_creation_reply(void *arg, target_reply_t *answered)
-{
-    loader_t *loader = arg;
-    const bool exists = answered->reply->type == REDIS_REPLY_NIL || reply_has_code(answered->reply, "BUSYKEY");
-    loader->kept += exists;
-    return exists || target_require_success(loader->target, answered);
-}
-
 static bool whole_key_create(loader_t *loader, unsigned db, const sorted_item_t *key)
 {
     const cake_slice_t expiry = NUMBER(key->expires_ms);
@@ -180,7 +194,7 @@ static bool whole_key_create(loader_t *loader, unsigned db, const sorted_item_t 
 
 static bool strings_flush(loader_t *loader)
 {
-    return arguments_flush(loader->target, &loader->strings, WORDS(WORD("MSET")));
+    return arguments_flush(loader, &loader->strings, WORDS(WORD("MSET")));
 }
 
 static bool small_key_send(loader_t *loader, const sorted_item_t *key)
@@ -206,7 +220,7 @@ bool loader_flush(loader_t *loader)
 static bool whole_key_write(loader_t *loader, const cake_rdb_record_t *key, cake_slice_t value, bool is_dump)
 {
     const sorted_item_t item = {key->name, value, key->expires_ms, is_dump};
-    if (loader->keeps_existing && target_mode(loader->target, key->db) != DB_DATA)
+    if (loader->keeps_existing && (loader->is_backdated || target_mode(loader->target, key->db) != DB_DATA))
         return whole_key_create(loader, key->db, &item);
     if (target_mode(loader->target, key->db) != DB_CONSISTENT || key->name.len + value.len > SORTER_ITEM_MAX)
         return whole_key_send(loader->target, key->db, &item);
@@ -369,10 +383,10 @@ static int on_element(void *arg, const cake_rdb_element_t *element)
 static bool key_begin(loader_t *loader, const cake_rdb_record_t *key)
 {
     loader->key = key;
-    loader->has_entries = false;
+    loader->has_begun = loader->has_entries = false;
     loader->length = loader->expiring_fields = 0;
-    return key_check(loader->target, key) &&
-           (key->type == CAKE_RDB_STRING || target_write(loader->target, key->db, WORDS(WORD("DEL"), key->name)));
+    return key_check(loader->target, key) && (key->type == CAKE_RDB_STRING || loader->is_backdated ||
+                                              target_write(loader->target, key->db, WORDS(WORD("DEL"), key->name)));
 }
 
 static bool key_end(loader_t *loader)
@@ -382,7 +396,8 @@ static bool key_end(loader_t *loader)
         return true;
     return members_flush(loader) && elements_flush(loader) &&
            (key->expires_ms == 0 ||
-            target_write(loader->target, key->db, WORDS(WORD("PEXPIREAT"), key->name, NUMBER(key->expires_ms))));
+            target_send(loader->target, key->db, WORDS(WORD("PEXPIREAT"), key->name, NUMBER(key->expires_ms)),
+                        next_reply_fn(loader), loader));
 }
 
 static int elements_read(loader_t *loader, cake_rdb_reader_t *reader, const cake_rdb_record_t *key)

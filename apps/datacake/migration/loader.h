@@ -32,6 +32,7 @@ typedef struct loader {
     sorter_t small_keys;          /* These whole keys of one consistent database are held back. */
     argument_list_t strings;      /* These are the arguments of MSET for the small keys. */
     text_t group;                 /* This is the name of the current consumer group. */
+    bool has_begun;               /* A command for that key has been queued. */
     bool has_entries;             /* The current stream has received an entry. */
     uint64_t length;              /* The key has had this many elements so far. */
     uint64_t expiring_fields;     /* So many of them have their own TTL. */
@@ -40,9 +41,10 @@ typedef struct loader {
     data_size_t *size; /* loader_check adds the elements to this size. */
     /* The caller may set the next two members. A consistent database then receives a value up to this size with one
      * RESTORE, and a larger value under a temporary name first. A key that appears in one step is left alone if it
-     * exists, except in the mode data. */
+     * exists. In the mode data, that requires is_backdated. */
     size_t atomic_bytes;
     bool keeps_existing;
+    bool is_backdated; /* The caller has sent CLIENT BACKDATE, so the node refuses to change the keys of clients. */
     uint64_t kept;     /* This many keys have been left alone. */
     bool is_restoring; /* No client sees the target yet, so no key needs a temporary name. */
 } loader_t;

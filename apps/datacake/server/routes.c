@@ -43,6 +43,7 @@ static const char *const copy_queries[] = {"from",    "to",         "shards", "r
 static const char *const node_queries[] = {"node", NULL};
 static const char *const check_queries[] = {"db", "seconds", NULL};
 static const char *const wait_queries[] = {"wait", NULL};
+static const char *const bulk_queries[] = {"consistency", "ttl", "as_of", NULL};
 static const char *const ttl_queries[] = {"ttl", NULL};
 static const char *const sequence_queries[] = {"add", "ttl", NULL};
 static const char *const take_queries[] = {"lease", "wait", NULL};
@@ -255,7 +256,7 @@ const route_t http_routes[] = {
     {.path = "/kv/{}", .method = METHOD_GET, .queries = kv_queries, .finish = list_documents},
     {.path = "/kv/{}",
      .method = METHOD_POST,
-     .queries = put_queries,
+     .queries = bulk_queries,
      .access = CAKE_ACCESS_BULK_WRITE,
      .begin = bulk_begin,
      .body = bulk_body,

@@ -115,6 +115,17 @@ static void run_catch_up(cake__resp_call_t *call)
         cake__reply_failure(&call->reply, err, cake__sync_quorum_failure(err));
 }
 
+static void run_backdate(cake__resp_call_t *call)
+{
+    char text[CAKE_HLC_TEXT_MAX] = "";
+    if (call->argv[2].len < sizeof text)
+        memcpy(text, call->argv[2].data, call->argv[2].len);
+    if (cake_hlc_parse(text, &cake__session_of(call)->as_of) == 0)
+        cake__reply_ok(&call->reply);
+    else
+        (void)cake__reject(call, "ERR the argument is not a timestamp; use datacake restore");
+}
+
 static void run_restoring(cake__resp_call_t *call)
 {
     int64_t fence = 0;
@@ -709,6 +720,8 @@ static void run_unpause(cake__resp_call_t *call)
 
 /* clang-format off */
 static const cake__command_t client_subcommands[] = {
+    {"backdate", run_backdate, 3, CMD_NO_BATCH, GROUP_CONNECTION, NO_KEYS,
+     "timestamp", "Makes the connection's writes create only missing keys, and lose against all later writes."},
     {"caching", cake__run_caching, 3, 0, GROUP_CONNECTION, NO_KEYS,
      "(YES|NO)", "Decides whether the keys of the next command are tracked.", .role = ROLE_TRACKING},
     {"catch-up", run_catch_up, 2, 0, GROUP_CONNECTION, NO_KEYS,

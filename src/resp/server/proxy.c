@@ -171,6 +171,7 @@ static void start_session(proxy_t *proxy, cake__resp_db_t *db)
     session->consistent = &client->consistent;
     session->protocol = batch->protocol;
     session->keeps_idle_times = batch->keeps_idle_times;
+    session->as_of = batch->as_of;
     session->state.db = db->number;
     session->state.skips = batch->skips;
     session->state.blocked_until_ms = batch->blocked_until_ms;

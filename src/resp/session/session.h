@@ -154,6 +154,7 @@ typedef struct cake__session {
     const cake_user_t *user; /* The user is NULL unless it comes from the users file. */
     unsigned protocol;       /* The version of RESP is 2 or 3. */
     bool is_silent;          /* CLIENT REPLY is off. */
+    cake_hlc_t as_of;        /* CLIENT BACKDATE has set this timestamp, or it is 0. */
     bool keeps_idle_times;   /* CLIENT NO-TOUCH is on. */
     bool is_catching_up;     /* CLIENT CATCH-UP has not had its final reply. */
     uint64_t quorum_ns;      /* The latest CLIENT CATCH-UP began at this time. The value is 0 without one. */

@@ -1,4 +1,4 @@
-/* forward.c implements the origin's side of forward.h, and the messages.
+/* forward.c implements the origin's side of forward.h, and sends the messages.
  *
  *     message   hail, version varint, requests and replies, the last stamp
  *     response  is_accepted u8, and then a 1 if the peer has started all writes of the message
@@ -40,10 +40,6 @@
  * request, and the rest is the request's ID. A result of any attempt completes a read, but a refusal counts only if it
  * belongs to the latest attempt. */
 #define ID_STEP (UINT8_MAX + 1)
-
-#define NEEDS_CURRENT 0x80u /* This flag lets a voter that is behind refuse the request with IS_BEHIND. */
-#define HAS_AGE       0x40u /* The request has this flag if it ends with the age of a demand_t. */
-#define HAS_LEVEL     0x20u /* The request has this flag if it has a read level. */
 
 /* ---- The origin -------------------------------------------------------------------------------------------------- */
 
@@ -526,62 +522,6 @@ void cake__forwards_forget(cake__peer_t *peer)
 }
 
 /* ---- Messages ---------------------------------------------------------------------------------------------------- */
-
-/* Returns whether the item is a write that this node has refused. */
-static bool take_item(cake__peer_t *peer, bool is_ahead, cake__reader_t *reader)
-{
-    cake_store_t *store = peer->store;
-    const unsigned kind = cake__get_u8(reader);
-    const uint64_t id = cake__get_u64(reader);
-    if (kind == REPLY_KIND) {
-        const int refusal = -(int)cake__get_u8(reader);
-        const cake_slice_t body = cake__get_string(reader, CAKE__FORWARD_BYTES_MAX);
-        if (reader->err == 0)
-            cake__forward_take_reply(store, peer->node_id, id, refusal, body);
-        return false;
-    }
-    cake__forwarded_t request = {.origin = peer->node_id};
-    request.shard = cake__shard_named(store, cake__get_string(reader, CAKE_KEYSPACE_NAME_MAX));
-    request.timeout_ms = cake__min_u64(cake__get_varint(reader), CAKE__TIME_MAX_MS);
-    request.stamp_limit = cake__get_u64(reader);
-    request.body = cake__get_string(reader, CAKE__FORWARD_BYTES_MAX);
-    demand_t demand = {.needs_current = (kind & NEEDS_CURRENT) != 0};
-    demand.age_ms = (kind & HAS_AGE) != 0 ? cake__get_varint(reader) : 0;
-    if ((kind & HAS_LEVEL) != 0 && request.body.len > 0) {
-        demand.read_level = *(const uint8_t *)request.body.data;
-        request.body = cake__slice((const uint8_t *)request.body.data + 1, request.body.len - 1);
-    }
-    if (cake_consistency_name(demand.read_level) == NULL)
-        reader->err = CAKE_EPARSE;
-    if (reader->err != 0)
-        return true;
-    const uint64_t refusals = peer->sharding.refusals;
-    const bool is_slow =
-        cake_clock_is_too_far_ahead(&store->node->clock, cake_hlc_unix_ms(request.stamp_limit), clock_now(store));
-    if (request.stamp_limit != UINT64_MAX && (is_ahead || is_slow))
-        (void)cake__forward_send_reply(store, peer, id, CAKE_EDRIFT, cake__slice(NULL, 0));
-    else
-        cake__forward_serve(store, peer, id, kind & ~(NEEDS_CURRENT | HAS_AGE | HAS_LEVEL), demand, request);
-    return request.stamp_limit != UINT64_MAX && peer->sharding.refusals != refusals;
-}
-
-/* The response says whether the message was accepted, so that the origin knows when none of its requests has run. */
-void cake__handle_forward(cake_rpc_call_t *call, void *arg)
-{
-    cake_store_t *store = arg;
-    cake__reader_t reader;
-    cake__hail_t hail;
-    cake__peer_t *peer = cake__open_request(store, call, &reader, &hail) == 0 ? cake__peer_heard(store, &hail) : NULL;
-    const bool is_accepted = peer != NULL;
-    bool has_refused = !is_accepted;
-    const bool is_ahead = is_accepted && !cake__stamps_take(store, hail.leads, hail.newest);
-    if (is_accepted)
-        cake__plan_heard(peer, cake__get_varint(&reader));
-    while (is_accepted && cake__reader_left(&reader) > 0 && reader.err == 0)
-        has_refused |= take_item(peer, is_ahead, &reader);
-    const uint8_t response[] = {is_accepted, 1};
-    (void)cake_rpc_reply(call, response, has_refused ? 1 : 2);
-}
 
 typedef struct {
     cake__peer_t *peer;

@@ -8,6 +8,10 @@
 #define REPLY_KIND 0u
 #define IS_BEHIND  (-255) /* No error has this code. */
 
+#define NEEDS_CURRENT 0x80u /* This flag lets a voter that is behind refuse the request with IS_BEHIND. */
+#define HAS_AGE       0x40u /* The request has this flag if it ends with the age of a demand_t. */
+#define HAS_LEVEL     0x20u /* The request has this flag if it has a read level. */
+
 /* A request demands this much of the voter's copy. */
 typedef struct {
     bool needs_current;
@@ -23,8 +27,8 @@ typedef struct cake__write_ticket {
     bool is_passed; /* A later write of this stripe has overtaken this write, and all writes before it. */
 } ticket_t;
 
-/* A request is in forwarding->due, in the queue of a peer, sent, or pausing. A sent request is in the list of its message until the response. Its timer is armed unless it is due.
- * A write also pauses while it waits for its turn. */
+/* A request is in forwarding->due, in the queue of a peer, sent, or pausing. Its timer is armed unless it is due.
+ * A sent request is in the list of its message until the response. A write also pauses while it waits for its turn. */
 typedef struct request {
     cake__list_t link;
     cake__list_t queue_link;

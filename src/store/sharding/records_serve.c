@@ -127,19 +127,6 @@ static int start_read(cake__forwarded_t *request, cake__page_verb_t verb, cake__
 
 /* ---- Loading ----------------------------------------------------------------------------------------------------- */
 
-/* Another replica may still hold a tombstone that this one has purged, and would then keep another record than this
- * one. A new key is therefore written above the purge horizon. Nothing is purged during a load. */
-static cake_hlc_t version_of(const cake__held_t *held, const cake__page_record_t *record)
-{
-    const cake_hlc_t horizon = cake__orswot_summary(held->set)->horizon;
-    cake_record_t present;
-    cake_id_t id;
-    if (record->timestamp > horizon ||
-        (cake__key_id(record->key, &id) == 0 && cake_orswot_get(held->set, &id, &present)))
-        return record->timestamp;
-    return horizon + 1;
-}
-
 static int start_load(cake__forwarded_t *request, cake__reader_t *reader)
 {
     cake__store_shard_t *shard = request->shard;
@@ -162,7 +149,7 @@ static int start_load(cake__forwarded_t *request, cake__reader_t *reader)
         edits[i] = (cake_edit_t){.key = cake_key_bytes(record.key.data, record.key.len),
                                  .value = record.value.data,
                                  .len = record.value.len};
-        terms[i] = (cake__edit_terms_t){.as_of = version_of(shard->held, &record), .ends_ms = record.expires_ms};
+        terms[i] = (cake__edit_terms_t){.as_of = record.timestamp, .ends_ms = record.expires_ms};
     }
     write.edits = edits;
     write.terms = terms;

@@ -26,7 +26,7 @@
 #include "store/store.h"
 
 #define CAKE__SHARD_CLOSED (UINT32_C(1) << 31)
-#define CAKE__STRIPES      256u /* The hash slots of a shard form this many stripes, which order the forwarded writes. */
+#define CAKE__STRIPES      256u /* The slots of a shard form this many stripes, which order the forwarded writes. */
 
 /* This struct holds what the polls of the current epoch have shown about another member. */
 typedef struct cake__member_progress {

@@ -17,6 +17,7 @@ typedef struct {
     size_t count;
     const cake__edit_terms_t *terms; /* for each; or NULL */
     bool is_drop;                    /* the one edit is that of clearing.h */
+    cake_hlc_t as_of;                /* This timestamp applies to all edits if `terms` is NULL. */
 } documents_t;
 
 static cake_edit_t edit_at(const documents_t *documents, size_t i)
@@ -37,7 +38,7 @@ static cake_slice_t value_of(const cake_edit_t *edit)
 
 static cake__edit_terms_t terms_at(const documents_t *documents, size_t i)
 {
-    return documents->terms == NULL ? (cake__edit_terms_t){0} : documents->terms[i];
+    return documents->terms == NULL ? (cake__edit_terms_t){.as_of = documents->as_of} : documents->terms[i];
 }
 
 static size_t head_len(const documents_t *documents, size_t i, const cake_edit_t *edit)
@@ -60,7 +61,8 @@ static int measure(cake_store_t *store, const char *keyspace, const documents_t 
     for (size_t i = 0; i < documents->count; i++) {
         const cake_edit_t edit = edit_at(documents, i);
         cake_slice_t value = value_of(&edit);
-        if (edit.ttl_ms > CAKE_TTL_MAX_MS || (edit.ttl_ms != 0 && edit.is_delete))
+        if (edit.ttl_ms > CAKE_TTL_MAX_MS ||
+            (edit.is_delete && (edit.ttl_ms != 0 || terms_at(documents, i).as_of != 0)))
             return CAKE_EINVAL;
         if (edit.key.len == 0 || edit.key.len > CAKE_KEY_MAX || (value.len > 0 && value.data == NULL))
             return CAKE_EINVAL;
@@ -184,7 +186,7 @@ int cake_store_write_async(cake_store_t *store, const char *keyspace, const cake
 {
     cake_write_options_t chosen = CAKE_WRITE_OPTIONS_INIT;
     int err = options == NULL ? 0 : cake__options_copy(&chosen, sizeof chosen, options);
-    const documents_t documents = {.edits = edits, .count = count};
+    const documents_t documents = {.edits = edits, .count = count, .as_of = chosen.as_of};
     const terms_t terms = {.level = chosen.level, .timeout_ms = chosen.timeout_ms, .may_split = chosen.may_split};
     return err != 0 ? err : write_documents(store, keyspace, &documents, &terms, fn, arg);
 }

@@ -233,6 +233,9 @@ static int check_item(cake__write_call_t *write, size_t at, const cake__set_chan
         write->conflict = at;
         return CAKE_ECONFLICT;
     }
+    if (item->as_of != 0 &&
+        item->as_of + CAKE__SINCE_MAX / 2 < cake_hlc_from_parts(cake__wall_ms(write->store->env), 0))
+        return CAKE_EINVAL; /* A record cannot store such an age, and the whole batch would fail. */
     return version != 0 && version <= cake__orswot_floor(write->task.keyspace->set) ? CAKE_EBUSY : 0;
 }
 

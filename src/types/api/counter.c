@@ -3,6 +3,7 @@
 
 #include "base/number.h"
 #include "store/sharding/route.h"
+#include "types/api/for_server.h"
 #include "types/api/forwarding.h"
 #include "types/api/query.h"
 #include "types/encoding/element.h"
@@ -93,7 +94,8 @@ void cake__run_set(cake__call_t *call, cake__txn_t *txn)
     if (!open_shares(txn, call->key, &string, &shares))
         return;
     cake__counter_open(&counter, &shares, NULL);
-    if ((counter.has_value || cake__call_fits_key(call, txn)) && may_set(call, &string, call->number)) {
+    if ((counter.has_value ? txn->as_of == 0 : cake__call_fits_key(call, txn)) &&
+        may_set(call, &string, call->number)) {
         cake__counter_set(&counter, &call->number);
         cake__parts_set_expiry(&shares, string.has_document ? string.expires_ms : 0);
     }
@@ -123,6 +125,7 @@ typedef struct {
     cake_key_t key;
     int64_t number;
     cake_consistency_t level;
+    cake_hlc_t as_of;
 } request_t;
 
 static int create_call(cake_types_t *types, const request_t *request, cake__call_t **out)
@@ -132,6 +135,7 @@ static int create_call(cake_types_t *types, const request_t *request, cake__call
         return err;
     (*out)->run = request->run;
     (*out)->number = request->number;
+    (*out)->options.as_of = request->as_of;
     (*out)->access = request->run == cake__run_add   ? (cake__access_t)request->level
                      : request->run == cake__run_get ? CAKE__ACCESS_READ
                                                      : CAKE__ACCESS_EXCLUSIVE;
@@ -168,6 +172,12 @@ int cake_counter_add_async(cake_types_t *types, cake_key_t key, int64_t by, cake
 int cake_counter_get_async(cake_types_t *types, cake_key_t key, cake_counter_fn fn, void *arg)
 {
     return post_request(types, &(request_t){cake__run_get, key, 0, CAKE_NONE}, fn, arg);
+}
+
+int cake__counter_write_async(cake_types_t *types, cake_key_t key, int64_t value, const cake_write_options_t *options,
+                              cake_counter_fn fn, void *arg)
+{
+    return post_request(types, &(request_t){cake__run_set, key, value, options->level, options->as_of}, fn, arg);
 }
 
 int cake_counter_set_async(cake_types_t *types, cake_key_t key, int64_t value, cake_consistency_t level,

@@ -1,4 +1,4 @@
-/* for_server.h reads the keys of one keyspace from a backup, without a store. The functions block. */
+/* for_server.h declares what a restore needs. The functions that read a backup need no store, and block. */
 #ifndef CAKE_TYPES_API_FOR_SERVER_H
 #define CAKE_TYPES_API_FOR_SERVER_H
 
@@ -37,5 +37,9 @@ int cake__stored_keyspace_add_page(cake__stored_keyspace_t *keyspace, cake_slice
 
 /* Visits the selected keys. Returns 0, the result of `visit`, or an error. */
 int cake__stored_keyspace_read(const cake__stored_keyspace_t *keyspace);
+
+/* Works like cake_counter_set_async. If options->as_of is set, a counter that exists keeps its value. */
+int cake__counter_write_async(cake_types_t *types, cake_key_t key, int64_t value, const cake_write_options_t *options,
+                              cake_counter_fn fn, void *arg);
 
 #endif

@@ -1,6 +1,6 @@
 /* forwarding.c implements forwarding.h.
  *
- *     request   operation u8, type u8, level u8, key string, number u64, and then that many edits or bytes of input
+ *     request   operation u8, type u8, level u8, key string, number u64, as_of u64?, and that many edits or bytes
  *     edit      is_delete u8, has_condition u8, expected, TTL varint, key string, value string
  *     reply     result (store/sharding/route.h), value u64, and then the output of a query
  */
@@ -14,6 +14,7 @@
 #include "types/api/query.h"
 
 #define EDIT_BYTES_MIN 6u
+#define HAS_AS_OF      0x80u /* Older voters refuse a level with this flag. */
 #define OUTPUT_MAX     (CAKE__FORWARD_BYTES_MAX - 2 * CAKE__SHARD_TEXT_MAX)
 
 typedef enum form { FORM_NUMBER, FORM_EDITS, FORM_QUERY } form_t;
@@ -126,9 +127,11 @@ static void send_part(parts_t *parts, cake__store_shard_t *shard, const uint64_t
     cake__buf_t out = {.alloc = call->types->alloc};
     cake__put_u8(&out, (uint8_t)(parts->operation - operations));
     cake__put_u8(&out, (uint8_t)call->kind);
-    cake__put_u8(&out, (uint8_t)call->options.level);
+    cake__put_u8(&out, (uint8_t)(call->options.level | (call->options.as_of != 0 ? HAS_AS_OF : 0)));
     cake__put_string(&out, call->key);
     cake__put_u64(&out, number);
+    if (call->options.as_of != 0)
+        cake__put_u64(&out, call->options.as_of);
     for (size_t i = 0; parts->operation->form == FORM_EDITS && i < number; i++)
         put_edit(&out, &edits[entries == NULL ? i : (uint32_t)entries[i]]);
     if (parts->operation->form == FORM_QUERY)
@@ -311,9 +314,11 @@ static int get_call(cake_types_t *types, served_t *served, cake__call_t **out)
 {
     cake__reader_t reader = cake__reader(served->request->body.data, served->request->body.len);
     head_t head = {.options = {.size = sizeof head.options, .timeout_ms = served->request->timeout_ms}};
-    const unsigned position = cake__get_u8(&reader), kind = cake__get_u8(&reader), level = cake__get_u8(&reader);
+    const unsigned position = cake__get_u8(&reader), kind = cake__get_u8(&reader), flags = cake__get_u8(&reader);
+    const unsigned level = flags & ~HAS_AS_OF;
     const cake_slice_t key = cake__get_string(&reader, CAKE_KEY_MAX);
     head.number = cake__get_u64(&reader);
+    head.options.as_of = (flags & HAS_AS_OF) != 0 ? cake__get_u64(&reader) : 0;
     if (reader.err != 0 || kind < CAKE__KEY_STRING || kind > CAKE__KEY_LIST || level > CAKE_ALL)
         return CAKE_EPARSE;
     if (position >= CAKE_COUNT_OF(operations))

@@ -229,6 +229,7 @@ static void run_calls(cake__queue_t *queue, cake__list_t *calls)
             limit_stamps(txn, call);
         if (call->output != NULL)
             cake__buf_clear(call->output);
+        txn->as_of = call->options.as_of;
         if (txn->err == 0)
             call->run(call, txn);
         if (call->output != NULL)

@@ -264,7 +264,7 @@ void cake__run_overwrite(cake__call_t *call, cake__txn_t *txn)
 {
     call->edits = call->context;
     call->edit_count = (size_t)call->number;
-    if (!may_have_counters(call, txn))
+    if (txn->as_of != 0 || !may_have_counters(call, txn))
         return;
     for (const cake_edit_t *edit = call->edits; edit < call->edits + call->edit_count; edit++) {
         const uint64_t expires_ms = edit->ttl_ms == 0 ? 0 : cake_hlc_unix_ms(cake__txn_now(txn)) + edit->ttl_ms;

@@ -307,7 +307,7 @@ void cake__elements_after_delete(cake__parts_t *parts)
 void cake__element_reset_counter(cake__parts_t *parts, const cake__record_key_t *record)
 {
     cake__counter_t counter;
-    if (!cake__parts_have_shares(parts) || !open_counter(parts, record, &counter))
+    if (parts->txn->as_of != 0 || !cake__parts_have_shares(parts) || !open_counter(parts, record, &counter))
         return;
     cake__counter_reset(&counter);
     cake__counter_free(&counter);
@@ -330,7 +330,7 @@ void cake__merging_elements_put(cake__parts_t *parts, cake_slice_t name, cake_sl
     }
     txn->may_pause = false;
     cake__elements_before_put(parts);
-    cake__txn_put(txn, cake__record_bytes(&record), value, expires_ms);
+    cake__txn_put_value(txn, cake__record_bytes(&record), value, expires_ms);
     cake__ranks_follow_edit(parts, &record, &(cake__element_t){.name = name, .expires_ms = expires_ms});
     cake__buf_free(&joined);
     cake__element_reset_counter(parts, &record);

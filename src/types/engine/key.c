@@ -218,3 +218,28 @@ bool cake__merging_keys_walk_is_complete(const cake__txn_t *txn, uint64_t since_
 {
     return !txn->has_directory || since_ms > txn->db->directory.moved.lost_ms;
 }
+
+typedef struct {
+    cake_hlc_t as_of;
+    bool is_found;
+} restored_t;
+
+static bool find_restored(void *arg, const cake__found_t *found)
+{
+    restored_t *restored = arg;
+    restored->is_found = found->hlc <= restored->as_of && !cake__is_element_share(found->key);
+    return !restored->is_found;
+}
+
+/* The scan passes only the elements that clients have added in the last seconds. */
+bool cake__key_is_newer(cake__txn_t *txn, cake_slice_t key)
+{
+    const cake__key_kind_t kind = cake__key_kind(txn, key);
+    restored_t restored = {txn->as_of};
+    cake__parts_t parts;
+    if (kind == CAKE__KEY_NONE || kind == CAKE__KEY_STRING || !cake__parts_find(txn, kind, key, &parts))
+        return kind != CAKE__KEY_NONE;
+    const cake__range_t range = {.prefix = cake__record_bytes(&parts.prefix), .keys_only = true};
+    cake__txn_scan(txn, &range, NULL, find_restored, &restored);
+    return !restored.is_found;
+}

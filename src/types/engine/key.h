@@ -16,6 +16,8 @@ typedef enum cake__added { CAKE__ADDED, CAKE__ADDED_TO_NO_NUMBER, CAKE__ADDED_TO
 /* ---- whole keys (key.c) -------------------------------------------------------------------------------------------*/
 
 cake__key_kind_t cake__key_kind(cake__txn_t *txn, cake_slice_t key);
+/* Returns whether a key of the store has a value other than a collection that is being restored as of txn->as_of. */
+bool cake__key_is_newer(cake__txn_t *txn, cake_slice_t key);
 /* Returns whether the key has this type or does not exist. */
 bool cake__key_fits(cake__txn_t *txn, cake_slice_t key, cake__key_kind_t kind);
 /* Returns whether the key existed. */

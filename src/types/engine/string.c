@@ -165,7 +165,7 @@ void cake__merging_string_set(cake__txn_t *txn, cake_slice_t key, cake_slice_t v
     cake_slice_t document;
     if (!cake__document_of(key, &room, &document))
         cake__refuse_key(txn);
-    cake__txn_put(txn, document, value, expires_ms);
+    cake__txn_put_value(txn, document, value, expires_ms);
     cake__key_replace_parts(txn, key, expires_ms);
 }
 

@@ -118,7 +118,7 @@ void cake__txn_clear(cake__txn_t *txn)
     txn->snapshot_id = 0;
     txn->db = NULL;
     txn->copy = NULL;
-    txn->has_directory = txn->borrows_rows = txn->has_shares = false;
+    txn->has_directory = txn->borrows_rows = txn->has_shares = txn->has_backdated = false;
     txn->stamp_limit = UINT64_MAX;
     txn->count = txn->bytes = 0;
     txn->err = 0;
@@ -136,8 +136,8 @@ void cake__txn_end(cake__txn_t *txn, bool is_written)
 {
     if (!is_written && txn->has_shares && cake__txn_was_sent_ahead(txn))
         txn->run = cake__run_renew(txn->store, txn->run);
-    for (cake__list_t *link = txn->edits.next; link != &txn->edits && !is_written && txn->has_directory;
-         link = link->next)
+    const bool may_be_wrong = txn->has_directory && (!is_written || txn->has_backdated);
+    for (cake__list_t *link = txn->edits.next; link != &txn->edits && may_be_wrong; link = link->next)
         (void)cake__directory_touch(&txn->db->directory, pending_of(link)->key, CAKE__TOUCH_DELETE);
     cake__txn_clear(txn);
 }
@@ -390,13 +390,24 @@ static void add(cake__txn_t *txn, cake_slice_t key, const cake__pending_t *from)
     (void)cake__merging_has_room(txn, 0, 0);
 }
 
-void cake__txn_put(cake__txn_t *txn, cake_slice_t key, cake_slice_t value, uint64_t expires_ms)
+static void put(cake__txn_t *txn, cake_slice_t key, cake_slice_t value, uint64_t expires_ms, cake_hlc_t as_of)
 {
     if (value.len > cake__store_value_limit(txn->store))
         cake__txn_refuse(txn, "string exceeds maximum allowed size (--max-value-mib)");
     if (txn->copy != NULL)
         txn->copy->is_put = true;
-    add(txn, key, &(cake__pending_t){.value = value, .expires_ms = expires_ms});
+    add(txn, key, &(cake__pending_t){.value = value, .expires_ms = expires_ms, .as_of = as_of});
+}
+
+void cake__txn_put(cake__txn_t *txn, cake_slice_t key, cake_slice_t value, uint64_t expires_ms)
+{
+    put(txn, key, value, expires_ms, 0);
+}
+
+void cake__txn_put_value(cake__txn_t *txn, cake_slice_t key, cake_slice_t value, uint64_t expires_ms)
+{
+    txn->has_backdated |= txn->as_of != 0;
+    put(txn, key, value, expires_ms, txn->as_of);
 }
 
 void cake__txn_put_as_of(cake__txn_t *txn, cake_slice_t key, cake_slice_t value, cake_hlc_t version)
@@ -462,6 +473,8 @@ void cake__txn_wipe(cake__txn_t *txn, cake_slice_t prefix, cake_hlc_t as_of, cak
         return;
     if (as_of == CAKE__PENDING)
         discard_collection_edits(txn, prefix, &wipe);
+    if (as_of == CAKE__PENDING && txn->as_of != 0) /* The elements that the command restores must survive. */
+        as_of = txn->as_of;
     add(txn, cake__slice(wipe.data, wipe.len),
         &(cake__pending_t){.value =
                                cake__slice_str(mode == CAKE__WIPE_SEEN_SHARES ? CAKE__WIPE_VALUE_2 : CAKE__WIPE_VALUE),
@@ -491,7 +504,7 @@ int cake__txn_commit(cake__txn_t *txn, const cake__commit_t *commit, cake_done_f
                                        .is_delete = pending->is_delete && pending->as_of == 0};
     }
     for (size_t i = 0; i < commit->appended_count; i++) {
-        terms[count] = (cake__edit_terms_t){0};
+        terms[count] = (cake__edit_terms_t){.as_of = commit->options.as_of};
         edits[count++] = commit->appended[i];
     }
     const cake__transaction_t write = {edits, terms, count, commit->options, txn->stamp_limit, commit->committed};

@@ -71,6 +71,7 @@ typedef struct cake__txn {
     bool writes_format_2; /* All replicas have CAKE__FEATURE_FORMAT_2. */
     bool ignores_ranks;   /* Another transaction of the database may be uncommitted, so rank indexes are left alone. */
     bool has_shares;      /* A share of `run` is among the edits. */
+    bool has_backdated;   /* A value is among the edits that may lose against a stored record. */
     cake_hlc_t cleared_below;
     cake_hlc_t stamp_limit;  /* The write fails as stale unless its timestamps are below this one. */
     uint64_t repairs;        /* So many repairs had removed records, which watches do not report. */
@@ -92,6 +93,8 @@ typedef struct cake__txn {
     /* These members belong to the current command. */
     uint64_t now_ms;       /* Keys expire as of this time. It is 0 in a foreign transaction, which uses the clock. */
     uint64_t clock_lag_ms; /* An import holds now_ms this far before the wall clock. */
+    cake_hlc_t
+        as_of; /* Unless this timestamp is 0, the command restores values as of that time (cake_write_options_t). */
     size_t result_max;     /* If this is not 0, the command may collect at most so many bytes for its result. */
     bool may_pause;        /* The command has made no edit and is not nested in another command. */
     bool is_only_looking;  /* Reads do not count as use of a key (evictor.h). */
@@ -192,6 +195,8 @@ void cake__txn_scan(cake__txn_t *txn, const cake__range_t *range, cake__cursor_t
 bool cake__txn_has_any(cake__txn_t *txn, const cake__range_t *range);
 
 void cake__txn_put(cake__txn_t *txn, cake_slice_t key, cake_slice_t value, uint64_t expires_ms);
+/* Works like cake__txn_put for a document or an element, which txn->as_of backdates. */
+void cake__txn_put_value(cake__txn_t *txn, cake_slice_t key, cake_slice_t value, uint64_t expires_ms);
 /* Writes a record without a TTL that competes with other writes as if it had this timestamp. */
 void cake__txn_put_as_of(cake__txn_t *txn, cake_slice_t key, cake_slice_t value, cake_hlc_t version);
 void cake__txn_delete(cake__txn_t *txn, cake_slice_t key);

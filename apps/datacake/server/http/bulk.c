@@ -80,6 +80,17 @@ typedef struct bulk {
     char text[16u << 10];
 } bulk_t;
 
+static void take_as_of(request_t *request, cake_hlc_t *as_of)
+{
+    text_t text = TEXT_INIT(0);
+    if (request_query(request, "as_of") != NULL &&
+        (request->is_consistent || request_query_bytes(request, "as_of", &text) != 0 || text.len == 0 ||
+         cake_hlc_parse(text.data, as_of) != 0))
+        request_refuse(request, 400, "invalid_argument",
+                       "as_of must be a percent-encoded timestamp, and does not apply to consistent databases");
+    text_free(&text);
+}
+
 void bulk_begin(request_t *request)
 {
     request->wanted = request->announced < BATCH_ROOM / 2 ? 2 * request->announced : BATCH_ROOM;
@@ -90,6 +101,7 @@ void bulk_begin(request_t *request)
         bulk->db = request->is_consistent
                        ? NULL
                        : redis_modes_find_keyspace(request->http->options.redis_modes, request->keyspace);
+        take_as_of(request, &bulk->writing.as_of);
         bulk->errors = json_array();
         bulk->plain = plain_new(NULL);
     }
@@ -388,6 +400,7 @@ static int write_batch(request_t *request, bulk_t *bulk)
     }
     options.level = request->level;
     options.may_split = true;
+    options.as_of = bulk->writing.as_of;
     if (err == 0)
         err = counters_write_documents(request, edits, bulk->count, &options);
     free(edits);

@@ -2,6 +2,8 @@
  * together in one of them are one write; the request goes on when all writes have ended. */
 #include "server/http/elements.h"
 
+#include "types/api/for_server.h"
+
 #include <stdlib.h>
 #include <string.h>
 
@@ -53,6 +55,7 @@ static int write_some(elements_writing_t *writing, cake_types_t *types, const el
     cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
     const cake_key_t key = cake_key_bytes(elements->key.data, elements->key.len);
     options.level = writing->request->level;
+    options.as_of = writing->as_of;
     if (elements->is_end)
         return cake_types_expire_async(types, kinds[elements->kind], key, elements->edit.ttl_ms, options.level,
                                        on_ended, writing);
@@ -68,7 +71,7 @@ static int write_some(elements_writing_t *writing, cake_types_t *types, const el
     case LINE_ITEM:
         return cake_list_write_async(types, key, edits, count, &options, on_written, writing);
     default:
-        return cake_counter_set_async(types, key, elements->number, options.level, on_counted, writing);
+        return cake__counter_write_async(types, key, elements->number, &options, on_counted, writing);
     }
 }
 

@@ -18,6 +18,7 @@ typedef struct elements_writing {
     request_t *request;
     atomic_size_t pending; /* writes */
     int err;               /* of the one that could not be started */
+    cake_hlc_t as_of;      /* This is the value for cake_write_options_t. */
 } elements_writing_t;
 
 /* As cake_store_write_async with request_done. A batch that fails may be written in part. */

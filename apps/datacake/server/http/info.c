@@ -3,6 +3,7 @@
 #include "server/http/consistent.h"
 #include "server/http/health.h"
 #include "server/http/store_shards.h"
+#include "store/for_server.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -218,12 +219,14 @@ static json_t *add_redis_port(const http_options_t *options, json_t *node)
 static json_t *node_json(http_t *http)
 {
     cake_node_t *node = http->options.node;
-    char uuid[CAKE_UUID_TEXT_MAX];
-    return json_pack("{s:i,s:s,s:s,s:s,s:s,s:s*,s:s,s:s,s:o}", "id", http->node_id, "address", cake_node_address(node),
-                     "http", http->address, "data_center", cake_node_data_center(node), "cluster_id",
-                     cake_node_cluster_id(node), "cluster_uuid", cake_node_cluster_uuid(node, uuid) == 0 ? uuid : NULL,
-                     "storage", http->options.storage_name, "version", cake_version(), "uptime_ms",
-                     number(monotonic_ms() - http->started_ms));
+    char uuid[CAKE_UUID_TEXT_MAX], text[CAKE_HLC_TEXT_MAX];
+    const cake_hlc_t point = cake__store_restore_point(http->options.store);
+    return json_pack("{s:i,s:s,s:s,s:s,s:s,s:s*,s:s,s:s,s:o,s:s*}", "id", http->node_id, "address",
+                     cake_node_address(node), "http", http->address, "data_center", cake_node_data_center(node),
+                     "cluster_id", cake_node_cluster_id(node), "cluster_uuid",
+                     cake_node_cluster_uuid(node, uuid) == 0 ? uuid : NULL, "storage", http->options.storage_name,
+                     "version", cake_version(), "uptime_ms", number(monotonic_ms() - http->started_ms), "restore_point",
+                     point != 0 && cake_hlc_format(point, text, sizeof text) > 0 ? text : NULL);
 }
 
 json_t *info_status_json(http_t *http)

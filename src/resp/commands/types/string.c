@@ -265,7 +265,8 @@ static void set_generic(cake__resp_call_t *call, const set_options_t *options)
     const cake_slice_t key = call->argv[1];
     cake__string_t old = {0};
     bool is_allowed = true;
-    if (((options->flags & (IF_MISSING | GET_OLD | IF_EQUAL)) != 0 && !cake__require_atomic(call)) ||
+    if (((options->flags & (IF_MISSING | GET_OLD | IF_EQUAL)) != 0 && call->txn->as_of == 0 &&
+         !cake__require_atomic(call)) ||
         ((options->flags & (GET_OLD | IF_EQUAL)) != 0 && !cake__read_string(call, key, &old)))
         return;
     if ((options->flags & IF_EQUAL) != 0)

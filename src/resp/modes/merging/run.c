@@ -4,6 +4,7 @@
 #include "resp/modes/merging/merging.h"
 #include "resp/session/multi.h"
 #include "resp/session/tracking.h"
+#include "types/engine/key.h"
 
 static bool has_paused(cake__txn_t *txn)
 {
@@ -50,6 +51,19 @@ static bool is_awaited(const cake__resp_call_t *call)
     return cake__is_exec(call->command);
 }
 
+/* A key that a client has created on this node stays as it is. On other nodes, the client's write wins by its
+ * timestamp. */
+static void run_backdated(cake__resp_call_t *call)
+{
+    const size_t at = cake__next_key(call, 0);
+    call->txn->as_of = cake__session_of(call)->as_of;
+    if (at != 0 && cake__key_is_newer(call->txn, call->argv[at]))
+        (void)cake__reject(call, "BUSYKEY Target key name already exists.");
+    else if (call->txn->err == 0)
+        call->command->run(call);
+    call->txn->as_of = 0;
+}
+
 /* A command that pauses is not atomic anyway, so its keys are not validated. */
 static void run_on_data(cake__resp_call_t *call)
 {
@@ -61,7 +75,10 @@ static void run_on_data(cake__resp_call_t *call)
     else if (cake__runs_scripts(call->command))
         cake__monitor(call);
     call->txn->may_pause = !cake__has_flag(call, CMD_NO_SCRIPT);
-    call->command->run(call);
+    if (cake__session_of(call)->as_of != 0 && cake__has_flag(call, CMD_WRITE))
+        run_backdated(call);
+    else
+        call->command->run(call);
     call->txn->may_pause = false;
     if (call->txn->err == 0 && !is_resumed && cake__needs_validation(call))
         cake__read_set_add_command(call);

@@ -181,6 +181,7 @@ static void send_part(cake__scatter_part_t *part, size_t from)
     cake__buf_t body = {.alloc = context->alloc};
     batch.task = part->task;
     batch.dot = part->dot;
+    batch.as_of = scatter->session->as_of;
     batch.is_conversion = scatter->session->conversion != 0;
     batch.watches = cake__buf_slice(&scatter->watches);
     if (part->has_nested)

@@ -25,8 +25,10 @@ void cake__shard_batch_encode(const cake__shard_batch_t *batch, cake__buf_t *out
     cake__put_string(out, batch->watches);
     cake__put_string(out, batch->user);
     cake__put_string(out, batch->commands);
-    if (batch->is_conversion)
-        cake__put_varint(out, true);
+    if (batch->is_conversion || batch->as_of != 0)
+        cake__put_varint(out, batch->is_conversion);
+    if (batch->as_of != 0)
+        cake__put_u64(out, batch->as_of);
 }
 
 bool cake__shard_batch_decode(cake_slice_t bytes, cake__shard_batch_t *out)
@@ -46,6 +48,7 @@ bool cake__shard_batch_decode(cake_slice_t bytes, cake__shard_batch_t *out)
     out->user = cake__get_string(&reader, SIZE_MAX);
     out->commands = cake__get_string(&reader, SIZE_MAX);
     out->is_conversion = cake__reader_left(&reader) > 0 && cake__get_u8(&reader) == true;
+    out->as_of = cake__reader_left(&reader) > 0 ? cake__get_u64(&reader) : 0;
     return reader.err == 0;
 }
 

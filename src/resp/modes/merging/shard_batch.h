@@ -20,6 +20,7 @@ typedef struct cake__shard_batch {
     unsigned protocol;
     cake_consistency_t level;
     bool keeps_idle_times;
+    cake_hlc_t as_of;          /* A voter without the feature BACKDATING ignores this member. */
     uint64_t blocked_until_ms; /* The value is 0 in a first attempt, 1 after the timeout, and otherwise UINT64_MAX. */
     unsigned slot;             /* A transaction stays in this slot. Other batches have CAKE__NO_SLOT. */
     unsigned skips;            /* The first commands, which are MULTI and the queued ones, get no reply. */
