@@ -561,21 +561,28 @@ static void write_next_plan(void *registers)
     cake__store_plan_free(&plan, store->alloc);
 }
 
-static void a_plan_survives_the_crash_of_its_planner(void **state)
+/* Node 1 is the coordinator. Node 3 stands for a former coordinator, whose write arrives late. */
+static void check_crash_of_planner(int planner)
 {
     voting_t voting = {0};
     sharded_open(&voting, 3, 8, 1, NULL);
     await_placement(&voting);
     const uint64_t version = store_at(&voting, 1)->sharding->version;
-    cake_post_t post = {.fn = write_next_plan, .arg = voting.nodes[1].registers};
-    store_at(&voting, 1)->env->ops->post(store_at(&voting, 1)->env, &post);
+    cake_post_t post = {.fn = write_next_plan, .arg = voting.nodes[planner].registers};
+    store_at(&voting, planner)->env->ops->post(store_at(&voting, planner)->env, &post);
     pass_ms(&voting, 100);
-    crash(&voting, 1);
-    restart(&voting, 1);
+    crash(&voting, planner);
+    restart(&voting, planner);
     pass_ms(&voting, 10000);
     for (int id = 1; id <= 3; id++)
         assert_int_equal(store_at(&voting, id)->sharding->version, version + 1);
     voting_close(&voting);
+}
+
+static void a_plan_survives_the_crash_of_its_planner(void **state)
+{
+    check_crash_of_planner(1);
+    check_crash_of_planner(3);
 }
 
 /* A batch to a black hole fails only after its timeout, and the move may have ended by then. */

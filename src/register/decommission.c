@@ -12,6 +12,7 @@
  * while it is unreachable, or if a recovery loses the record. The node then accepts writes again. */
 #include "register/controller.h"
 #include "register/serve.h"
+#include "register/shard_planner.h"
 #include "register/view.h"
 #include "store/replicas/peers.h"
 #include "store/replicas/retire.h"
@@ -100,6 +101,8 @@ static void advance_own_decommission(cake_registers_t *registers, cake__decommis
     if (!is_retired &&
         (holds_votes(registers) || (store != NULL && (cake__shards_held(store) > 0 || !cake__store_deliver(store)))))
         return;
+    if (!is_retired && registers->shard_planner->is_writing)
+        return; /* The coordinator reads the plan once more when this node has left. */
     if (decommission.stage == CAKE__IS_DRAINING) {
         cake__record_t next = *cake__record(registers);
         decommission.stage = CAKE__IS_REMOVED;

@@ -56,7 +56,7 @@ static void end_round(cake_registers_t *registers)
     cake__shard_planner_t *planner = registers->shard_planner;
     cake__buf_free(&planner->next);
     CAKE_ASSERT(planner->is_running);
-    planner->is_running = planner->is_creating = false;
+    planner->is_running = planner->is_creating = planner->is_writing = false;
     registers->pending--;
     schedule(registers, planner->is_urgent || has_request(registers) ? URGENT_MS : IDLE_MS);
 }
@@ -82,7 +82,8 @@ static void on_written(const cake_register_result_t *result, void *arg)
 }
 
 /* After a rescue, the register may be older than the plan of any node. The planner then continues only when every
- * replica of the store has reported its version. */
+ * replica of the store has reported its version. A node in the last steps of its drain writes no plan, because it could
+ * leave before any member has learned that plan. */
 static void on_read(const cake_register_result_t *result, void *arg)
 {
     cake_registers_t *registers = arg;
@@ -97,10 +98,11 @@ static void on_read(const cake_register_result_t *result, void *arg)
     if (is_read)
         (void)cake__plan_adopt(registers->options.store, stored);
     planner->knows_register = is_read && registers->options.store->sharding->version >= version;
-    const bool may_write = is_read && planner->has_next &&
+    const bool may_write = is_read && planner->has_next && !registers->options.store->is_retiring &&
                            registers->options.store->sharding->version == planner->base &&
                            (version == planner->base || (version < planner->base && planner->has_all));
     cake_doc_free(result->doc);
+    planner->is_writing = may_write;
     if (!may_write || call_register(registers, &put, on_written) != 0)
         end_round(registers);
 }
@@ -397,6 +399,17 @@ static bool change_plan(cake_registers_t *registers, cake__placement_t *placemen
     return has_changed;
 }
 
+static uint64_t hash_live_peers(const cake_store_t *store)
+{
+    uint64_t hash = 0;
+    CAKE_LIST_FOR_EACH(link, &store->peers->all)
+    {
+        const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
+        hash += cake__peer_is_there(peer) ? cake__mix64(peer->actor) : 0;
+    }
+    return hash;
+}
+
 /* Returns a hash of the inputs of a round that this node knows without a survey. */
 static uint64_t hash_local_inputs(const cake_registers_t *registers)
 {
@@ -491,8 +504,8 @@ static bool decide(cake_registers_t *registers, const cake__store_survey_t *surv
     return has_changed && planner->next.err == 0;
 }
 
-/* A planner may have crashed after its write, before any node has stored that plan. A new coordinator therefore reads
- * the register even if it wants no change. */
+/* A planner may have crashed after its write, before any node has stored that plan. The coordinator therefore reads
+ * the register even if it wants no change, when it is new and whenever a peer has left or restarted. */
 static void on_surveyed(const cake__store_survey_t *survey, void *arg)
 {
     cake_registers_t *registers = arg;
@@ -502,7 +515,9 @@ static void on_surveyed(const cake__store_survey_t *survey, void *arg)
     const bool may_plan = survey->count > 0 && !registers->is_stopping && cake__has_majority(registers) &&
                           cake__own_disk(registers->options.store) != 0;
     planner->has_next = may_plan && decide(registers, survey);
-    planner->knows_register &= cake__is_coordinator(registers);
+    const uint64_t live_peers = hash_live_peers(registers->options.store);
+    planner->knows_register &= cake__is_coordinator(registers) && live_peers == planner->live_peers;
+    planner->live_peers = live_peers;
     const bool must_read = may_plan && cake__is_coordinator(registers) && !planner->knows_register;
     if (!(planner->has_next || must_read) ||
         call_register(registers, &(cake__paxos_change_t){.verb = CAKE__PAXOS_READ}, on_read) != 0)

@@ -42,12 +42,14 @@ typedef struct cake__shard_planner {
     uint64_t acceptance_end_ns;
     cake__buf_t next;         /* The running round proposes this plan. */
     bool has_next;            /* The running round has a proposal, and does not only read the register. */
+    bool is_writing;          /* The round waits for the result of its write. */
     bool knows_register;      /* This coordinator has adopted the plan of its latest read or write. */
     uint64_t base;            /* The proposal is derived from this version. */
     bool has_all;             /* Every replica of the store has taken part in the survey. */
     bool has_all_live;        /* Every live replica has taken part, so the survey has found all available copies. */
     bool is_urgent;           /* A move is running, so the next round follows soon. */
     uint64_t balanced_inputs; /* The latest round that has changed nothing had inputs with this hash. */
+    uint64_t live_peers;      /* This is a hash of the processes that were up in the latest round. */
     /* The latest round has found nothing to do. Until rest_end_ns, only a change of this hash starts another one. */
     uint64_t local_inputs;
     uint64_t rest_end_ns;

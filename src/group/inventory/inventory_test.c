@@ -251,7 +251,7 @@ static void creation_waits_until_the_replicas_have_written_their_descriptors(voi
         test.nodes[id].groups->lookup_count += 1000;
     lose_registers(&test, 5);
     assert_int_equal(add(&test, 4), CAKE_ENOTENOUGHNODES);
-    assert_delay(&test, 4, "has not compared its groups");
+    assert_delay(&test, 4, "is checking which of its groups exist");
     for (int id = 1; id <= 3; id++)
         test.nodes[id].groups->lookup_count -= 1000;
     assert_int_equal(add(&test, 4), 6);

@@ -348,8 +348,7 @@ static void take_layout(cake__trial_node_t *node, cake__observed_shard_t *shard,
     cake__trial_t *trial = node->trial;
     struct cake__trial_shards *all = trial->shards;
     char text[400], known[400];
-    /* A drained node may finish its last write of the plan after it has left, and no member then learns that plan. */
-    if (layout->epoch < shard->layout.epoch || node->is_out_of_service || node->store->is_retired)
+    if (layout->epoch < shard->layout.epoch || node->is_out_of_service)
         return;
     describe(layout, text, sizeof text);
     if (layout->epoch == shard->layout.epoch) {
