@@ -2,6 +2,7 @@
 #include "base/random.h"
 #include "store/cluster_test.h"
 #include "store/store.h"
+#include "store/writing/write.h"
 
 typedef struct {
     const char *what;
@@ -352,6 +353,36 @@ static void nor_does_one_that_does_not_count_yet(void **state)
     }
 }
 
+static void note_timestamp(const cake_result_t *result, void *timestamp)
+{
+    *(cake_hlc_t *)timestamp = result->timestamp;
+}
+
+/* The restarted node waits for the time of node 3. A recovery that removes that node ends the wait between two ticks. */
+static void a_write_does_not_overtake_a_held_one(void **state)
+{
+    cluster_t cluster = {0};
+    cake_hlc_t timestamps[2] = {0};
+    cluster_open(&cluster, 3, 1, NULL);
+    cake__world_run_for(cluster.world, 20 * SECOND_NS);
+    cluster_crash(&cluster, 1);
+    cake__host_pause(cluster.members[3].host);
+    cluster_start(&cluster, 1);
+    cake_store_t *store = cluster.members[1].store;
+    assert_false(cake__writes_may_begin(store, CAKE_QUORUM));
+    for (size_t i = 0; i < CAKE_COUNT_OF(timestamps); i++) {
+        assert_int_equal(
+            cake_store_put_async(store, "ks", cake_key_str("a"), "v", 1, CAKE_QUORUM, note_timestamp, &timestamps[i]),
+            0);
+        cake__world_run_for(cluster.world, CAKE_NS_PER_MS);
+        store->is_confirmed = true;
+    }
+    cake__world_run_for(cluster.world, 5 * SECOND_NS);
+    assert_true(timestamps[0] != 0 && timestamps[0] < timestamps[1]);
+    cake__host_resume(cluster.members[3].host);
+    cluster_close(&cluster);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -362,6 +393,7 @@ int main(void)
         cmocka_unit_test(nor_one_whose_replicas_catch_up_after_they_have_answered),
         cmocka_unit_test(one_replica_that_is_ahead_stops_no_write_of_the_others),
         cmocka_unit_test(nor_does_one_that_does_not_count_yet),
+        cmocka_unit_test(a_write_does_not_overtake_a_held_one),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

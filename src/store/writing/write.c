@@ -535,6 +535,19 @@ static void begin(cake__write_call_t *write)
     cake__lane_submit(write->task.keyspace->lane, &write->task);
 }
 
+/* A level can become available without a release, for example when a recovery removes a silent peer. The next write at
+ * that level must not overtake the held ones. */
+static void release_earlier(cake_store_t *store, cake_consistency_t level)
+{
+    const unsigned bit = 1u << level;
+    if (!cake__writes_may_begin(store, level)) {
+        store->writing->held_levels |= bit;
+    } else if ((store->writing->held_levels & bit) != 0) {
+        store->writing->held_levels &= ~bit;
+        cake__writes_release_held(store);
+    }
+}
+
 static void on_posted(void *arg)
 {
     cake__write_call_t *write = arg;
@@ -547,6 +560,7 @@ static void on_posted(void *arg)
         fail(write, cake__store_is_stopping(store) ? CAKE_ECLOSED : CAKE_EDUPLICATE);
         return;
     }
+    release_earlier(store, write->level);
     if (cake__identity_is_stopped(store->node)) {
         fail(write, CAKE_EUNAVAILABLE);
     } else if (store->is_retiring) {

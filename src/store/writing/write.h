@@ -137,8 +137,9 @@ cake__write_call_t *cake__staged_write(cake__task_t *task);
 
 /* Of a store. */
 typedef struct cake__writing {
-    cake__list_t calls; /* waiting for their level, or until this node has joined */
-    size_t bytes;       /* atomic: memory of calls that are not done */
+    cake__list_t calls;   /* waiting for their level, or until this node has joined */
+    unsigned held_levels; /* A level has its bit if a write at that level has had to wait for this node's start. */
+    size_t bytes;         /* atomic: memory of calls that are not done */
     cake__lock_t failure_lock;
     cake_result_t last_failure;
     char last_message[384]; /* The size is CAKE_STORE_MESSAGE_MAX. */
