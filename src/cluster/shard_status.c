@@ -45,11 +45,6 @@ cake_shard_state_t cake__shard_health(const cake__store_shard_t *shard, cake__me
     return count < shard->keyspace->definition.replicas ? CAKE_SHARD_UNDER_REPLICATED : CAKE_SHARD_HEALTHY;
 }
 
-unsigned cake__first_slot(unsigned index, unsigned shard_count)
-{
-    return (index * CAKE__SLOTS + shard_count - 1) / shard_count;
-}
-
 static cake__members_t former_members(const cake__layout_t *layout)
 {
     return ((1u << layout->count) - 1) & ~cake__layout_with(layout, CAKE__MEMBER_CURRENT | CAKE__MEMBER_NEXT);

@@ -15,9 +15,6 @@ cake_shard_state_t cake__shard_health(const cake__store_shard_t *shard, cake__me
 
 cake_shard_phase_t cake__shard_phase(const cake__layout_t *layout);
 
-/* Returns the first hash slot of a shard. The index may equal the count. */
-unsigned cake__first_slot(unsigned index, unsigned shard_count);
-
 /* A tally counts shards, and keeps the first of them for a message. A zeroed tally is empty. */
 #define CAKE__NAMED_SHARDS_MAX 8u
 typedef struct cake__shard_tally {

@@ -540,8 +540,7 @@ static bool follows_forwarded_write(const cake__op_t *op)
     for (uint32_t i = op->number; trial->shards != NULL && is_write(op) && i-- > 0 && op->number - i < EARLIER_MAX;) {
         const cake__op_t *other = trial->ops[i];
         if (other->node == op->node && other->state == CAKE__OP_PENDING && is_write(other) &&
-            other->keyspace == op->keyspace &&
-            (trial->key_slots[other->keys[0]] - trial->key_slots[op->keys[0]]) % CAKE__STRIPES == 0 &&
+            other->keyspace == op->keyspace && trial->key_slots[other->keys[0]] == trial->key_slots[op->keys[0]] &&
             !cake__has_run_locally(other))
             return true;
     }

@@ -289,19 +289,18 @@ typedef struct cake__op {
     uint8_t center; /* of the node, when it was asked */
     uint8_t kind, level, state, count;
     uint16_t keyspace;
-    uint8_t deletes;    /* of puts: a bit for each item that is deleted instead */
-    bool has_condition; /* for the first item */
-    bool was_refusing;  /* its lane's last batch before had failed */
-    bool was_seen;      /* on some disk */
-    bool may_turn_up;   /* refused by a disk that cannot tell */
-    bool is_of_refused; /* its node had been refused for its id before */
-    bool met_full_disk; /* A disk has refused the write with CAKE_ENOSPC, so another voter may repeat it. */
-    bool lacked_plan;   /* Its node was new, and did not know that the keyspace is sharded. */
-    bool is_forfeited;  /* The write may be missing, because a simulated loss of disks or a restore discarded it. */
-    bool
-        follows_forwarded; /* An earlier write to its stripe was being forwarded, so this write may be forwarded too. */
-    bool has_barrier;      /* The scan uses its level. */
-    uint8_t parts;         /* Unless this number is 0, a split write consists of so many operations in a row. */
+    uint8_t deletes;        /* of puts: a bit for each item that is deleted instead */
+    bool has_condition;     /* for the first item */
+    bool was_refusing;      /* its lane's last batch before had failed */
+    bool was_seen;          /* on some disk */
+    bool may_turn_up;       /* refused by a disk that cannot tell */
+    bool is_of_refused;     /* its node had been refused for its id before */
+    bool met_full_disk;     /* A disk has refused the write with CAKE_ENOSPC, so another voter may repeat it. */
+    bool lacked_plan;       /* Its node was new, and did not know that the keyspace is sharded. */
+    bool is_forfeited;      /* The write may be missing, because a simulated loss of disks or a restore discarded it. */
+    bool follows_forwarded; /* An earlier write to its slot was being forwarded, so this write may be forwarded too. */
+    bool has_barrier;       /* The scan uses its level. */
+    uint8_t parts;          /* Unless this number is 0, a split write consists of so many operations in a row. */
     uint16_t keys[CAKE__OP_ITEMS_MAX];
     uint32_t starts; /* of the node */
     int err;

@@ -485,16 +485,19 @@ int cake__shard_forward(cake__store_shard_t *shard, const cake__forward_request_
         return CAKE_ETOOBIG;
     if (forwarding->origin_bytes > 0 && forwarding->origin_bytes + size > store->options.pending_bytes)
         return CAKE_EBUSY;
-    const unsigned ticket_count = cake__tickets_count(&spec->stripes);
-    CAKE_ASSERT(ticket_count == 0 || !spec->is_repeatable);
-    request_t *request = cake__malloc(store->alloc, size + ticket_count * sizeof(ticket_t));
+    CAKE_ASSERT(spec->slot_count == 0 || !spec->is_repeatable);
+    request_t *request = cake__malloc(store->alloc, size + spec->slot_count * sizeof(ticket_t));
     if (request == NULL)
         return CAKE_ENOMEM;
     *request = (request_t){.shard = shard, .spec = *spec, .done = done, .arg = arg};
     if (spec->body.len > 0)
-        memcpy(request->tickets + ticket_count, spec->body.data, spec->body.len);
-    request->spec.body.data = request->tickets + ticket_count;
-    cake__tickets_draw(request);
+        memcpy(request->tickets + spec->slot_count, spec->body.data, spec->body.len);
+    request->spec.body.data = request->tickets + spec->slot_count;
+    if (!cake__tickets_draw(request)) {
+        cake__free(store->alloc, request);
+        return CAKE_ENOMEM;
+    }
+    request->spec.slots = NULL; /* The array belongs to the caller. */
     const uint64_t timeout_ms =
         cake__min_u64(spec->timeout_ms != 0 ? spec->timeout_ms : store->options.timeout_ms, CAKE__TIME_MAX_MS);
     request->spec.patience_ms = spec->patience_ms != 0 ? spec->patience_ms : timeout_ms / PATIENCE_PART + 1;
@@ -712,6 +715,7 @@ void cake__forwarding_init(cake_store_t *store)
 {
     cake__forwarding_t *forwarding = forwarding_of(store);
     cake__map_init(&forwarding->by_id, store->alloc);
+    cake__map_init(&forwarding->last_tickets, store->alloc);
     cake__list_init(&forwarding->all);
     cake__list_init(&forwarding->due);
     forwarding->flush = CAKE_DEFERRED_INIT(flush, store);
@@ -750,4 +754,5 @@ void cake__forwarding_stop(cake_store_t *store)
 void cake__forwarding_free(cake_store_t *store)
 {
     cake__map_free(&forwarding_of(store)->by_id);
+    cake__map_free(&forwarding_of(store)->last_tickets);
 }

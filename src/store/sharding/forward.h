@@ -5,7 +5,7 @@
  *                cake__forwarded_reply ──▶ the origin's queue ──── one message with many replies ──▶ done
  *
  * A message to a peer waits briefly for the response to the previous one, so requests share messages under load. A slow
- * request delays no other reply. Writes with a common *stripe* take effect in the order of their calls.
+ * request delays no other reply. Writes with a common hash slot take effect in the order of their calls.
  *
  * If a voter is slow, a request that changes nothing also goes to the next voter, and the first reply counts. The slow
  * voter may only be waiting for a replica that hangs, and is then the first to reply.
@@ -43,15 +43,6 @@ typedef struct cake__forward_outcome {
 
 typedef void (*cake__forward_fn)(const cake__forward_outcome_t *result, void *arg);
 
-typedef struct cake__stripes {
-    uint64_t words[CAKE__STRIPES / 64];
-} cake__stripes_t;
-
-static inline void cake__stripes_add(cake__stripes_t *stripes, unsigned slot)
-{
-    stripes->words[slot % CAKE__STRIPES / 64] |= UINT64_C(1) << slot % 64;
-}
-
 /* Returns whether a write to a slot of a local shard may start here now, and records that start. Otherwise, the write
  * would overtake a forwarded one, and must use cake__shard_forward too. */
 bool cake__shard_admit_write(cake__store_shard_t *shard, unsigned slot);
@@ -68,7 +59,8 @@ typedef struct cake__forward_request {
     /* Unless this time is 0, the voter must have the writes that a quorum had acknowledged by then. */
     uint64_t quorum_ns;
     cake_consistency_t read_level; /* The voter passes a read barrier (reading/barrier.h) at this level first. */
-    cake__stripes_t stripes;       /* A write follows the earlier writes of these stripes. Default: no order. */
+    const uint16_t *slots;         /* A write follows the earlier writes to these hash slots, which may repeat. */
+    size_t slot_count;             /* Default: no order. */
 } cake__forward_request_t;
 
 /* Returns 0, CAKE_ETOOBIG, CAKE_EBUSY, CAKE_ENOMEM or CAKE_ECLOSED. After 0, `done` runs once, and
@@ -106,9 +98,10 @@ void cake__forwarded_refuse(cake__forwarded_t *request, int err);
 /* ---- The store --------------------------------------------------------------------------------------------------- */
 
 typedef struct cake__forwarding {
-    cake__map_t by_id; /* The map has the requests of this node that have been sent. */
-    cake__list_t all;  /* These requests of this node are unfinished. */
-    cake__list_t due;  /* These requests need a voter. */
+    cake__map_t by_id;        /* The map has the requests of this node that have been sent. */
+    cake__map_t last_tickets; /* The map has the latest unfinished write of each keyspace and hash slot. */
+    cake__list_t all;         /* These requests of this node are unfinished. */
+    cake__list_t due;         /* These requests need a voter. */
     uint64_t next_id;
     size_t origin_bytes;      /* The requests of this node occupy this much memory. */
     size_t voter_bytes;       /* The requests that run here and their replies occupy this much memory. */

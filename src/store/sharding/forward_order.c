@@ -1,7 +1,7 @@
 /* forward_order.c keeps the order of the writes that this node forwards to one key.
  *
  * The voter assigns the timestamps, so a write that arrives late wins. A write therefore leaves only if each earlier
- * write of its stripes has finished, has been started by the same voter, or is ahead of it in the same message.
+ * write of its slots has finished, has been started by the same voter, or is ahead of it in the same message.
  *
  * A voter nearly always accepts or refuses consecutive writes together, and the origin then repeats them in their
  * order. If the voter refuses a write and runs a later one, the earlier write is *overtaken*. That write fails with its
@@ -10,27 +10,35 @@
 #include "store/sharding/forward_private.h"
 #include "store/writing/write.h"
 
-unsigned cake__tickets_count(const cake__stripes_t *stripes)
+static cake__map_t *last_tickets(const cake__store_shard_t *shard)
 {
-    unsigned count = 0;
-    for (size_t i = 0; i < CAKE_COUNT_OF(stripes->words); i++)
-        count += (unsigned)__builtin_popcountll(stripes->words[i]);
-    return count;
+    return &forwarding_of(shard->store)->last_tickets;
 }
 
-void cake__tickets_draw(request_t *request)
+static uint64_t key_of(const cake__store_shard_t *shard, unsigned slot)
 {
-    ticket_t **last = request->shard->last_tickets;
-    for (unsigned i = 0; i < CAKE_COUNT_OF(request->spec.stripes.words); i++) {
-        for (uint64_t rest = request->spec.stripes.words[i]; rest != 0; rest &= rest - 1) {
-            const unsigned stripe = i * 64 + (unsigned)__builtin_ctzll(rest);
-            ticket_t *ticket = &request->tickets[request->ticket_count++];
-            *ticket = (ticket_t){.earlier = last[stripe], .request = request, .stripe = stripe};
-            if (ticket->earlier != NULL)
-                ticket->earlier->later = ticket;
-            last[stripe] = ticket;
+    return shard->keyspace->serial << 16 | slot;
+}
+
+bool cake__tickets_draw(request_t *request)
+{
+    cake__map_t *last = last_tickets(request->shard);
+    for (size_t i = 0; i < request->spec.slot_count; i++) {
+        ticket_t *ticket = &request->tickets[request->ticket_count];
+        const uint64_t key = key_of(request->shard, request->spec.slots[i]);
+        ticket_t *earlier = cake__map_get_u64(last, key);
+        if (earlier != NULL && earlier->request == request)
+            continue;
+        if (cake__map_put_u64(last, key, ticket) != 0) {
+            cake__tickets_return(request, false);
+            return false;
         }
+        *ticket = (ticket_t){.earlier = earlier, .request = request, .key = key};
+        if (earlier != NULL)
+            earlier->later = ticket;
+        request->ticket_count++;
     }
+    return true;
 }
 
 /* This node starts its own writes immediately, so they need no common message. */
@@ -96,8 +104,10 @@ void cake__tickets_return(request_t *request, bool may_have_run)
             ticket->earlier->later = ticket->later;
         if (ticket->later != NULL)
             ticket->later->earlier = ticket->earlier;
+        else if (ticket->earlier != NULL) /* Replacing an entry cannot fail. */
+            (void)cake__map_put_u64(last_tickets(request->shard), ticket->key, ticket->earlier);
         else
-            request->shard->last_tickets[ticket->stripe] = ticket->earlier;
+            (void)cake__map_remove_u64(last_tickets(request->shard), ticket->key);
         wake(ticket->later);
     }
     request->ticket_count = 0;
@@ -105,7 +115,7 @@ void cake__tickets_return(request_t *request, bool may_have_run)
 
 bool cake__shard_admit_write(cake__store_shard_t *shard, unsigned slot)
 {
-    ticket_t *last = shard->last_tickets[slot % CAKE__STRIPES];
+    ticket_t *last = cake__map_get_u64(last_tickets(shard), key_of(shard, slot));
     if (last != NULL && (last->request->peer != NULL || !last->request->is_sent))
         return false;
     overtake(last);

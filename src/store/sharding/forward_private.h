@@ -19,12 +19,12 @@ typedef struct {
     cake_consistency_t read_level;
 } demand_t;
 
-/* A write has one ticket for each of its stripes. The tickets of a stripe form a queue, in the order of the calls. */
+/* A write has one ticket for each of its slots. The tickets of a hash slot form a queue, in the order of the calls. */
 typedef struct cake__write_ticket {
     struct cake__write_ticket *earlier, *later;
     struct request *request;
-    unsigned stripe;
-    bool is_passed; /* A later write of this stripe has overtaken this write, and all writes before it. */
+    uint64_t key;   /* This is the key in last_tickets. */
+    bool is_passed; /* A later write of this slot has overtaken this write, and all writes before it. */
 } ticket_t;
 
 /* A request is in forwarding->due, in the queue of a peer, sent, or pausing. Its timer is armed unless it is due.
@@ -54,8 +54,8 @@ typedef struct request {
     bool has_met_full_disk;
     int refusal;
     uint16_t refuser;
-    bool has_waited;   /* The write has paused for an earlier write of its stripes. */
-    bool is_overtaken; /* A later write of its stripes may have run, so this write must not be sent again. */
+    bool has_waited;   /* The write has paused for an earlier write of its slots. */
+    bool is_overtaken; /* A later write of its slots may have run, so this write must not be sent again. */
     unsigned ticket_count;
     ticket_t tickets[]; /* The body follows the tickets. */
 } request_t;
@@ -92,8 +92,8 @@ static inline bool is_queued(const request_t *request)
 /* Takes the request from its voter, and lets the next flush choose a voter. */
 void cake__forward_make_due(request_t *request);
 
-unsigned cake__tickets_count(const cake__stripes_t *stripes);
-void cake__tickets_draw(request_t *request);
+/* Returns false, and draws no ticket, if there is no memory. */
+bool cake__tickets_draw(request_t *request);
 
 /* Returns whether the write may go to its chosen voter. Until `is_sending`, a write may queue behind earlier writes. */
 bool cake__tickets_have_turn(const request_t *request, bool is_sending);
@@ -101,7 +101,7 @@ bool cake__tickets_have_turn(const request_t *request, bool is_sending);
 /* Returns whether a later write waits for a reply. Only that reply shows whether this write may be sent again. */
 bool cake__tickets_are_followed(const request_t *request);
 
-/* Makes the next write of each stripe due, if that write is pausing. */
+/* Makes the next write of each slot due, if that write is pausing. */
 void cake__tickets_wake_next(const request_t *request);
 
 void cake__tickets_return(request_t *request, bool may_have_run);

@@ -77,6 +77,22 @@ static void put_edit(cake__buf_t *out, const cake__write_item_t *item)
     cake__put_string(out, cake__value_plain(&item->value));
 }
 
+/* A drop concerns all slots of the shard. */
+static void list_slots(const cake__write_call_t *write, cake__store_shard_t *shard, const uint64_t *entries,
+                       size_t count, cake__buf_t *out)
+{
+    const unsigned shard_count = shard->keyspace->definition.shard_count;
+    const unsigned first = cake__first_slot(shard->index, shard_count);
+    const size_t total = write->is_drop ? cake__first_slot(shard->index + 1, shard_count) - first : count;
+    for (size_t i = 0; i < total; i++) {
+        const uint16_t slot =
+            (uint16_t)(write->is_drop
+                           ? first + i
+                           : cake__record_slot(write->items[entries == NULL ? i : (uint32_t)entries[i]].value.key));
+        cake__put_bytes(out, &slot, sizeof slot);
+    }
+}
+
 /* The high half of an entry is the index of a shard, and the low half is the position of an item. If `entries` is NULL,
  * the part has the first `count` items. */
 static void send_part(parts_t *parts, cake__store_shard_t *shard, const uint64_t *entries, size_t count)
@@ -86,27 +102,27 @@ static void send_part(parts_t *parts, cake__store_shard_t *shard, const uint64_t
     cake__put_u8(&out, (uint8_t)write->level);
     cake__put_u8(&out, write->is_drop);
     cake__put_varint(&out, count);
-    cake__stripes_t stripes;
-    memset(&stripes, write->is_drop ? UINT8_MAX : 0, sizeof stripes);
-    for (size_t i = 0; i < count; i++) {
-        const cake__write_item_t *item = &write->items[entries == NULL ? i : (uint32_t)entries[i]];
-        put_edit(&out, item);
-        cake__stripes_add(&stripes, cake__record_slot(item->value.key));
-    }
+    for (size_t i = 0; i < count; i++)
+        put_edit(&out, &write->items[entries == NULL ? i : (uint32_t)entries[i]]);
+    cake__buf_t slots = {.alloc = write->store->alloc};
+    list_slots(write, shard, entries, count, &slots);
     const uint64_t now_ns = cake__min_u64(cake__now_ns(write->store->env), write->deadline_ns);
     const cake__forward_request_t request = {.kind = CAKE__FORWARD_WRITE,
                                              .body = cake__buf_slice(&out),
                                              .timeout_ms = (write->deadline_ns - now_ns) / CAKE_NS_PER_MS + 1,
                                              .is_immediate = true,
                                              .is_local_quorum = write->level == CAKE_LOCAL_QUORUM,
-                                             .stripes = stripes};
+                                             .slots = (const uint16_t *)slots.data,
+                                             .slot_count = slots.len / sizeof(uint16_t)};
     parts->pending++;
-    const int err = out.err != 0 ? out.err : cake__shard_forward(shard, &request, on_part_done, parts);
+    const int err =
+        out.err != 0 || slots.err != 0 ? CAKE_ENOMEM : cake__shard_forward(shard, &request, on_part_done, parts);
     if (err != 0) {
         parts->pending--;
         note_result(parts, &(cake_result_t){.err = err, .message = cake_strerror(err)});
     }
     cake__buf_free(&out);
+    cake__buf_free(&slots);
 }
 
 static int compare_entries(const void *left, const void *right)

@@ -31,6 +31,11 @@ unsigned cake__record_slot(cake_slice_t key)
     return cake__slot_of(key);
 }
 
+unsigned cake__first_slot(unsigned index, unsigned shard_count)
+{
+    return (index * CAKE__SLOTS + shard_count - 1) / shard_count;
+}
+
 cake__store_shard_t *cake__shard_of_slot(cake__sharded_t *keyspace, unsigned slot)
 {
     return &keyspace->shards[slot * keyspace->definition.shard_count / CAKE__SLOTS];

@@ -26,7 +26,6 @@
 #include "store/store.h"
 
 #define CAKE__SHARD_CLOSED (UINT32_C(1) << 31)
-#define CAKE__STRIPES      256u /* The slots of a shard form this many stripes, which order the forwarded writes. */
 
 /* This struct holds what the polls of the current epoch have shown about another member. */
 typedef struct cake__member_progress {
@@ -81,7 +80,6 @@ typedef struct cake__store_shard {
     uint64_t scan_ns;   /* The latest quorum scan of this node began at this time (forward.h). */
     cake__shard_size_t size;
     cake__shard_sample_t sample;
-    struct cake__write_ticket *last_tickets[CAKE__STRIPES]; /* These unfinished writes are the latest ones. */
     bool may_have_staged; /* A write that was not forwarded may still wait for its timestamp. */
 } cake__store_shard_t;
 
@@ -163,6 +161,8 @@ unsigned cake__record_slot(cake_slice_t key);
 
 /* Each shard has a contiguous range of slots. */
 cake__store_shard_t *cake__shard_of_slot(cake__sharded_t *keyspace, unsigned slot);
+/* Returns the first hash slot of a shard. The index may equal the count. */
+unsigned cake__first_slot(unsigned index, unsigned shard_count);
 
 static inline cake__store_shard_t *cake__shard_of_record(cake__sharded_t *keyspace, cake_slice_t key)
 {
