@@ -2,12 +2,14 @@
 """Destroys random nodes of a sharded cluster while clients write, follows the manual's recovery, and checks the data.
 
 Each seed is a new cluster with a sharded database and a sharded keyspace. A seed determines the catastrophe, but not
-the timing. The checks are:
+the timing. In half of the seeds, another node fails or a lost node returns between the listing and its confirmation.
+The checks are:
 
 - A shard that has kept its majority keeps every acknowledged write.
 - `datacake recover` or `datacake forget` names the shard or the slot of every other lost write before the confirmation.
 - No write is lost that was acknowledged after the catastrophe.
-- No key is reported as missing and then returns."""
+- No key is reported as missing and then returns.
+- `datacake doctor` reports a loss for each kind of data that has lost a write."""
 import argparse
 import binascii
 import collections
@@ -54,6 +56,7 @@ from support.shard_load import (
 )
 
 SLOTS, SLOTS_PER_BUCKET, KEYSPACE_SHARDS = 16384, 16, 8
+LISTINGS_MAX = 4
 DAMAGES = ("stay down", "restart with empty disks", "restart with damaged logs")
 
 
@@ -123,17 +126,25 @@ class Catastrophe:
         self.restarts_survivors, self.is_during_moves = self.random.random() < 0.5, self.random.random() < 0.3
         count = min(self.random.choice([2, 3, 3, 4, 5, self.random.randint(1, OPTIONS.nodes)]), OPTIONS.nodes - 2)
         self.victim_ids = sorted(self.random.sample(range(1, OPTIONS.nodes + 1), count))
+        self.interlude = self.draw_interlude(random.Random(f"interlude {seed}"))
+        self.returning = self.victim_ids[0] if self.interlude == "a node returns" else None
         self.strings = [StringWriter(f"string{number}", lambda: self.machines) for number in range(3)]
         self.documents = [DocumentWriter(f"document{number}", lambda: self.machines) for number in range(3)]
         self.writers: list[Writer] = [*self.strings, *self.documents, Teller("journal", lambda: self.machines)]
         self.layout: Any = None  # This is the layout just before the catastrophe.
         self.last_before: dict[Writer, int] = {}  # Each writer has begun all greater numbers after the catastrophe.
         self.listing = Listing("")
+        self.required_findings: set[str] = set()
         self.counts: collections.Counter[str] = collections.Counter()
+
+    def draw_interlude(self, chance: random.Random) -> str | None:
+        """Only a node that stays down can return."""
+        possible = ["another node fails", *["a node returns"] * (self.damage == "stay down")]
+        return chance.choice(possible) if chance.random() < 0.5 else None
 
     def __str__(self) -> str:
         return (f"nodes {self.victim_ids} {self.damage}{', the survivors restart' if self.restarts_survivors else ''}"
-                f"{', during moves' if self.is_during_moves else ''}")
+                f"{', during moves' if self.is_during_moves else ''}{f', {self.interlude}' if self.interlude else ''}")
 
     def add_machine(self) -> None:
         machine = Machine(self.cluster, len(self.machines) + 1, DATACAKE, lambda: self.machines)
@@ -175,6 +186,8 @@ class Catastrophe:
                 machine.start_service()
 
     def damage_disk(self, machine: Machine) -> None:
+        if machine.id == self.returning:
+            return
         if self.damage != "restart with damaged logs":
             shutil.rmtree(machine.data)
             return
@@ -197,19 +210,55 @@ class Catastrophe:
 
         wait_for("the running nodes", lambda: all(has_started(machine) for machine in self.machines))
         survivor = self.random.choice([machine for machine in self.machines if machine.id not in self.victim_ids])
-        outcome = survivor.shell("datacake recover", survivor)
-        if "a majority is up, so the cluster needs no recovery" in outcome.output:
-            self.remove_stopped_nodes(survivor)
-        else:
-            assert outcome.status in (0, NEEDS_CONFIRM), outcome.output
-            self.listing = Listing(outcome.output)
-            text, = blocks("nodes", "Recover from a lost quorum")
-            tokens = re.findall(r"The token of this listing is (\w+)", outcome.output)
-            succeeded(survivor.shell(text.replace("TOKEN", "".join(tokens)), survivor))
+        while not self.confirm_listing(survivor):
+            self.counts["repeated listings"] += 1
+            assert self.counts["repeated listings"] <= LISTINGS_MAX, "the listings do not end"
         for machine in self.machines:
             if not machine.process:
                 shutil.rmtree(machine.data, ignore_errors=True)
                 succeeded(machine.shell(block("nodes", "Add a node", "systemctl"), machine))
+
+    def confirm_listing(self, survivor: Machine) -> bool:
+        """Returns False if the operator has to begin again with a new listing."""
+        outcome = survivor.shell("datacake recover", survivor)
+        has_changed = self.run_interlude(survivor)
+        if "a majority is up, so the cluster needs no recovery" in outcome.output:
+            if not has_changed:
+                self.remove_stopped_nodes(survivor)
+            return not has_changed
+        assert outcome.status in (0, NEEDS_CONFIRM), outcome.output
+        text, = blocks("nodes", "Recover from a lost quorum")
+        confirm, wait = text.replace("TOKEN", "".join(re.findall(r"this listing is (\w+)", outcome.output))).splitlines()
+        confirmation = survivor.shell(confirm, survivor)
+        if has_changed and confirmation.status != 0:
+            self.counts["refused confirmations"] += 1
+            return False
+        succeeded(confirmation)
+        self.listing = Listing(self.listing.text + outcome.output)
+        if not has_changed:
+            succeeded(survivor.shell(wait, survivor))
+        return not has_changed
+
+    def run_interlude(self, survivor: Machine) -> bool:
+        """Returns whether a node has failed or returned, which happens at most once."""
+        if self.interlude is None or self.counts["interludes"] > 0:
+            return False
+        self.counts["interludes"] = 1
+        if self.returning is not None:
+            machine = self.machines[self.returning - 1]
+            machine.start_service()
+            wait_for("the returning node", lambda: any(
+                member["id"] == machine.id and member["status"] == "alive"
+                for member in survivor.ask("GET", "/status").json()["members"]))
+            return True
+        machine = self.random.choice([other for other in self.machines
+                                      if other.id not in self.victim_ids and other is not survivor])
+        machine.process.kill()
+        machine.kill()
+        shutil.rmtree(machine.data)
+        self.victim_ids = sorted([*self.victim_ids, machine.id])
+        self.last_before = {writer: writer.attempted for writer in self.writers}
+        return True
 
     def remove_stopped_nodes(self, survivor: Machine) -> None:
         """Follows "Remove a node that is down". A removal that asks for a confirmation has listed its losses."""
@@ -230,6 +279,7 @@ class Catastrophe:
         assert self.is_during_moves or not has_majority, f"{what}, although its shard has kept its majority"
         assert is_listed, f"{what}, but was not listed"
         self.counts["listed losses"] += 1
+        self.required_findings.add("database_loss_confirmed" if writer in self.strings else "shard_data_lost")
 
     def check_strings(self, writer: StringWriter) -> None:
         client = Client(self.random.choice(self.machines))
@@ -264,6 +314,9 @@ class Catastrophe:
             self.check_strings(strings)
         for documents in self.documents:
             self.check_documents(documents)
+        report = self.machines[0].shell("datacake doctor --json", self.machines[0]).output
+        for finding in self.required_findings:
+            assert f'"{finding}"' in report, f"doctor does not report {finding}: {report}"
         self.counts["acknowledged writes"] = sum(len(writer.acknowledged) for writer in self.writers)
         for machine in self.machines:
             machine.assert_running()
@@ -289,7 +342,8 @@ def run_seed(seed: int) -> collections.Counter[str]:
 def main() -> int:
     counts = sum(map(run_seed, range(OPTIONS.seed, OPTIONS.seed + OPTIONS.seeds)), collections.Counter[str]())
     print(f"{OPTIONS.seeds} catastrophes, {counts['acknowledged writes']} acknowledged writes, "
-          f"{counts['listed losses']} listed losses, {counts['failed']} failed")
+          f"{counts['listed losses']} listed losses, {counts['interludes']} interludes, "
+          f"{counts['refused confirmations']} refused confirmations, {counts['failed']} failed")
     return 1 if counts["failed"] else 0
 
 
