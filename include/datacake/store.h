@@ -201,9 +201,10 @@ typedef struct cake_write_options {
      * conditions may be in any slots, but are atomic only within each slot. After an error, some of them may have been
      * written. Other keyspaces ignore the member. */
     bool may_split;
-    /* Unless this timestamp is 0, the puts compete as if they had been written at that time, and so lose against every
-     * later write or delete of their keys. A restore uses this to fill in missing keys while clients write. The
-     * timestamp should be at most a few seconds old, and the edits must not include deletes (CAKE_EINVAL). */
+    /* Unless this timestamp is 0, the puts compete as if they had been written at that time, and so lose against later
+     * writes and deletes of their keys. A restore uses this member to fill in missing keys while clients write. The
+     * timestamp must be in the past, and younger than tombstone_min_age_ms, because a purged delete no longer
+     * competes. An edit that deletes causes CAKE_EINVAL. */
     cake_hlc_t as_of;
 } cake_write_options_t;
 

@@ -205,9 +205,8 @@ static int take_restore_point(void *arg)
     restore_point_t *request = arg;
     cake_store_t *store = request->store;
     if (cake__replicas_understand(store, store->sharded != NULL ? CAKE__FEATURE_BACKDATING : CAKE__FEATURE_FORMAT_2))
-        request->point = cake__max_u64(cake_hlc_from_parts(cake__wall_ms(store->env), 0),
-                                       cake_clock_last(cake_node_clock(store->node))) +
-                         1;
+        request->point = cake__max_u64(cake_hlc_from_parts(cake__wall_ms(store->env), 0) - 1,
+                                       cake_clock_last(cake_node_clock(store->node)) + 1);
     return 0;
 }
 

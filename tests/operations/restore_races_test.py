@@ -47,8 +47,32 @@ def test_backdated_commands_change_no_key_of_a_client(cluster):
         restore("RPUSH", "cleared", "old")
         assert client("EXISTS", "deleted", "cleared") == 0 and client("LLEN", "cleared") == 0
         assert client("DBSIZE") == 4
+        assert all("only SET" in str(restore(*words)) for words in (("DEL", "none", "string"), ("MSET", "counter", 5)))
+        assert restore("MULTI") == b"OK" and restore("SET", "string", "old") == b"QUEUED"
+        assert "only SET" in str(restore("EXEC")) and restore("GET", "string") == b"newer"
         assert restore("CLIENT", "BACKDATE", "1971-01-01T00:00:00.000Z+0000") == b"OK"
         assert isinstance(restore("SET", "ancient", 1), RuntimeError)
+
+
+def test_a_backdated_write_loses_against_a_write_of_the_same_batch(cluster):
+    node = start(cluster, 1, "0=data")
+    client, restore = select(node, 0), select(node, 0)
+    assert restore("CLIENT", "BACKDATE", restore_point(node)) == b"OK" and restore("HSET", "hash", "first", "old") == 1
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        for field in range(200):
+            racing = pool.submit(restore, "HSET", "hash", field, "old")
+            client("HSET", "hash", field, "newer")
+            racing.result()
+    assert client("HMGET", "hash", *range(200)) == [b"newer"] * 200
+
+
+def test_a_collection_is_restored_whole_after_a_purge(cluster):
+    node = start(cluster, 1, "0=data")
+    client, restore = select(node, 0), select(node, 0)
+    assert restore("CLIENT", "BACKDATE", restore_point(node)) == b"OK"
+    assert client("SET", "other", 1) == b"OK" and client("DEL", "other") == 1
+    wait_for("the purge", lambda: node.ask("GET", "/status").json()["store"]["tombstones"] == 0)
+    assert [restore("SADD", "set", "a"), restore("SADD", "set", "b"), restore("PEXPIREAT", "set", FUTURE_MS)] == [1] * 3
 
 
 def test_backdated_lines_lose_against_later_writes(cluster):

@@ -6,7 +6,7 @@
  * pass asks again which keys exist, just before it writes each batch, because clients keep writing.
  *
  * In always-available data, a client can still create a key between the question and the write. The restored keys
- * therefore get the timestamp of a *restore point* before the question, and lose against all later writes. */
+ * therefore get the timestamp of a *restore point* before the question, and lose against later writes. */
 #include "cli/restore_part.h"
 
 #include "backup/source.h"
@@ -98,16 +98,18 @@ static int fetch_status(restore_t *restore)
     return status;
 }
 
-/* The point advances, because replicas accept a write more slowly if it is older than their purged tombstones. */
+/* The point stays young, because a replica purges the tombstones of clients after ten seconds. */
 static int advance_point(restore_t *restore)
 {
     destination_t *destination = restore->destination;
     if (!restore->is_writing || !destination->merges || destination->replaces || restore->next_point[0] == 0)
         return 0;
-    while (destination->as_of[0] == 0 && monotonic_ms() < restore->next_point_ms)
+    const bool is_stale = monotonic_ms() > restore->next_point_ms + POINT_AGE_MS;
+    const int status = is_stale ? fetch_status(restore) : 0;
+    while (status == 0 && (is_stale || destination->as_of[0] == 0) && monotonic_ms() < restore->next_point_ms)
         nanosleep(&(struct timespec){.tv_nsec = 20000000}, NULL);
-    if (monotonic_ms() < restore->next_point_ms)
-        return 0;
+    if (status != 0 || monotonic_ms() < restore->next_point_ms || restore->next_point[0] == 0)
+        return status;
     memcpy(destination->as_of, restore->next_point, sizeof destination->as_of);
     return fetch_status(restore);
 }

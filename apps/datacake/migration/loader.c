@@ -125,12 +125,17 @@ static bool on_creation_reply(void *arg, target_reply_t *answered)
     loader_t *loader = arg;
     const bool exists = answered->reply->type == REDIS_REPLY_NIL || reply_has_code(answered->reply, "BUSYKEY");
     loader->kept += exists;
+    loader->is_kept = exists;
     return exists || target_require_success(loader->target, answered);
 }
 
+/* A client has probably replaced a key whose first command has succeeded, but only the user can know that. */
 static bool on_continuation_reply(void *arg, target_reply_t *answered)
 {
     const loader_t *loader = arg;
+    if (!loader->is_kept && reply_has_code(answered->reply, "BUSYKEY"))
+        return problem_set(loader->target->problem, PROBLEM_FATAL, "key %s was replaced while it was being restored",
+                           QUOTED(reply_bytes(reply_at(target_reply_command(answered), 1))));
     return reply_has_code(answered->reply, "BUSYKEY") || target_require_success(loader->target, answered);
 }
 

@@ -45,6 +45,7 @@ typedef struct loader {
     size_t atomic_bytes;
     bool keeps_existing;
     bool is_backdated; /* The caller has sent CLIENT BACKDATE, so the node refuses to change the keys of clients. */
+    bool is_kept;      /* The latest reply to the first command of a key has left that key alone. */
     uint64_t kept;     /* This many keys have been left alone. */
     bool is_restoring; /* No client sees the target yet, so no key needs a temporary name. */
 } loader_t;

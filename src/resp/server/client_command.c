@@ -721,7 +721,7 @@ static void run_unpause(cake__resp_call_t *call)
 /* clang-format off */
 static const cake__command_t client_subcommands[] = {
     {"backdate", run_backdate, 3, CMD_NO_BATCH, GROUP_CONNECTION, NO_KEYS,
-     "timestamp", "Makes the connection's writes create only missing keys, and lose against all later writes."},
+     "timestamp", "Lets a restore create missing keys whose values lose against all later writes."},
     {"caching", cake__run_caching, 3, 0, GROUP_CONNECTION, NO_KEYS,
      "(YES|NO)", "Decides whether the keys of the next command are tracked.", .role = ROLE_TRACKING},
     {"catch-up", run_catch_up, 2, 0, GROUP_CONNECTION, NO_KEYS,

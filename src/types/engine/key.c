@@ -231,11 +231,13 @@ static bool find_restored(void *arg, const cake__found_t *found)
     return !restored->is_found;
 }
 
-/* The scan passes only the elements that clients have added in the last seconds. */
+/* A restored element gets a later timestamp than as_of if the purge horizon has passed that time. The horizon is never
+ * younger than the minimum age of tombstones, so the scan passes only the elements of the last seconds. */
 bool cake__key_is_newer(cake__txn_t *txn, cake_slice_t key)
 {
     const cake__key_kind_t kind = cake__key_kind(txn, key);
-    restored_t restored = {txn->as_of};
+    const uint64_t purged_ms = txn->now_ms - cake__min_u64(txn->now_ms, txn->store->options.tombstone_min_age_ms);
+    restored_t restored = {cake__max_u64(txn->as_of, cake_hlc_from_parts(purged_ms + 1, 0))};
     cake__parts_t parts;
     if (kind == CAKE__KEY_NONE || kind == CAKE__KEY_STRING || !cake__parts_find(txn, kind, key, &parts))
         return kind != CAKE__KEY_NONE;

@@ -406,6 +406,9 @@ void cake__txn_put(cake__txn_t *txn, cake_slice_t key, cake_slice_t value, uint6
 
 void cake__txn_put_value(cake__txn_t *txn, cake_slice_t key, cake_slice_t value, uint64_t expires_ms)
 {
+    const cake__pending_t *last = txn->as_of == 0 || txn->count == 0 ? NULL : cake__map_get(&txn->by_key, key);
+    if (last != NULL && (last->as_of == 0 || last->as_of > txn->as_of))
+        return; /* The put would replace that later edit before the store could compare the two. */
     txn->has_backdated |= txn->as_of != 0;
     put(txn, key, value, expires_ms, txn->as_of);
 }

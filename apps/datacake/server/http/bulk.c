@@ -80,14 +80,15 @@ typedef struct bulk {
     char text[16u << 10];
 } bulk_t;
 
-static void take_as_of(request_t *request, cake_hlc_t *as_of)
+/* In a Redis database, a restored document would add to the counter of a client. */
+static void take_as_of(request_t *request, bool is_database, cake_hlc_t *as_of)
 {
     text_t text = TEXT_INIT(0);
     if (request_query(request, "as_of") != NULL &&
-        (request->is_consistent || request_query_bytes(request, "as_of", &text) != 0 || text.len == 0 ||
+        (request->is_consistent || is_database || request_query_bytes(request, "as_of", &text) != 0 || text.len == 0 ||
          cake_hlc_parse(text.data, as_of) != 0))
         request_refuse(request, 400, "invalid_argument",
-                       "as_of must be a percent-encoded timestamp, and does not apply to consistent databases");
+                       "as_of must be a percent-encoded timestamp, and does not apply to Redis databases");
     text_free(&text);
 }
 
@@ -101,7 +102,7 @@ void bulk_begin(request_t *request)
         bulk->db = request->is_consistent
                        ? NULL
                        : redis_modes_find_keyspace(request->http->options.redis_modes, request->keyspace);
-        take_as_of(request, &bulk->writing.as_of);
+        take_as_of(request, bulk->db != NULL, &bulk->writing.as_of);
         bulk->errors = json_array();
         bulk->plain = plain_new(NULL);
     }

@@ -51,16 +51,30 @@ static bool is_awaited(const cake__resp_call_t *call)
     return cake__is_exec(call->command);
 }
 
+static bool may_be_backdated(const cake__command_t *command)
+{
+    static const char *const names[] = {"set", "hset", "sadd", "zadd", "rpush", "pexpireat"};
+    bool may = false;
+    for (size_t i = 0; i < CAKE_COUNT_OF(names); i++)
+        may |= strcmp(command->name, names[i]) == 0;
+    return may;
+}
+
 /* A key that a client has created on this node stays as it is. On other nodes, the client's write wins by its
  * timestamp. */
 static void run_backdated(cake__resp_call_t *call)
 {
-    const size_t at = cake__next_key(call, 0);
     call->txn->as_of = cake__session_of(call)->as_of;
-    if (at != 0 && cake__key_is_newer(call->txn, call->argv[at]))
+    if (!may_be_backdated(call->command)) {
+        if (cake__is_exec(call->command))
+            cake__multi_end(cake__session_of(call));
+        (void)cake__reject(call,
+                           "ERR after CLIENT BACKDATE, only SET, HSET, SADD, ZADD, RPUSH and PEXPIREAT may write");
+    } else if (cake__key_is_newer(call->txn, call->argv[1])) {
         (void)cake__reject(call, "BUSYKEY Target key name already exists.");
-    else if (call->txn->err == 0)
+    } else if (call->txn->err == 0) {
         call->command->run(call);
+    }
     call->txn->as_of = 0;
 }
 
@@ -75,7 +89,7 @@ static void run_on_data(cake__resp_call_t *call)
     else if (cake__runs_scripts(call->command))
         cake__monitor(call);
     call->txn->may_pause = !cake__has_flag(call, CMD_NO_SCRIPT);
-    if (cake__session_of(call)->as_of != 0 && cake__has_flag(call, CMD_WRITE))
+    if (cake__session_of(call)->as_of != 0 && cake__call_may_write(call))
         run_backdated(call);
     else
         call->command->run(call);
