@@ -523,8 +523,11 @@ uint64_t cake__world_wall_ms(const cake__world_t *world)
 
 void cake__world_jump_clock(cake__world_t *world, uint64_t by_ms)
 {
-    for (uint32_t i = 0; i < world->host_count; i++)
+    for (uint32_t i = 0; i < world->host_count; i++) {
         cake__sim_note_clock(world->hosts[i]);
+        if (by_ms >= CAKE__SKEW_MS) /* Each node still goes by the time that its peers have last reported. */
+            cake__host_record_fault(world->hosts[i], CAKE__FAULT_SKEW);
+    }
     world->wall_jumped_ms += by_ms;
 }
 
