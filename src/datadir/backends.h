@@ -1,7 +1,4 @@
-/* backends.h opens the storage backends of a data directory. Each function returns 0 or an error of a backend.
- *
- * A node opens the existing backends of its registers and groups before it opens its store. An operator erases a
- * directory that the node refuses as damaged, so the store must not have acknowledged a write by then. */
+/* backends.h opens the storage backends of a data directory. Each function returns 0 or an error of a backend. */
 #ifndef CAKE_DATADIR_BACKENDS_H
 #define CAKE_DATADIR_BACKENDS_H
 

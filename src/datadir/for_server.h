@@ -8,7 +8,7 @@
  *   instance_backup.c   the backups and restores of programs          json.h       the JSON of the manifests
  *   instance_settings.c the cluster settings of programs              digest.h     SHA-256
  *   follower.h  applying those settings                               settings_file.h   their copy on disk
- *   settings/   the table of all settings
+ *   start.h     the start sequence of a node                          settings/    the table of all settings
  *
  * The layer calls the operating system directly, and its functions block, except those of the follower. */
 #ifndef CAKE_DATADIR_FOR_SERVER_H
@@ -20,5 +20,6 @@
 #include "datadir/place.h"
 #include "datadir/settings_file.h"
 #include "datadir/snapshot.h"
+#include "datadir/start.h"
 
 #endif

@@ -4,8 +4,7 @@
 #include "base/base.h"
 #include "base/number.h"
 #include "datadir/manifest.h"
-#include "datadir/backends.h"
-#include "datadir/place.h"
+#include "datadir/start.h"
 #include "node/node.h"
 
 #include <stdlib.h>
@@ -19,35 +18,34 @@ static const cake__setting_names_t member_names = {"directory", "the node ID", "
 typedef struct {
     cake__instance_t *instance;
     cake_instance_options_t options;
-    cake_node_config_t node;
-    cake_registers_options_t registers;
-    cake_groups_options_t groups;
-    cake_storage_t
-        *register_storage; /* The opening owns this backend and those in `groups` until their part has them. */
+    cake__start_t start;
     cake_cluster_outcome_t outcome;
 } opening_t;
 
 static int take_options(opening_t *opening, const cake_instance_options_t *given)
 {
     cake_instance_options_t *options = &opening->options;
-    opening->registers = (cake_registers_options_t)CAKE_REGISTERS_OPTIONS_INIT;
+    opening->start.registers = (cake_registers_options_t)CAKE_REGISTERS_OPTIONS_INIT;
     if (given == NULL || cake__options_copy(options, sizeof *options, given) != 0 || options->node == NULL ||
-        cake__options_copy(&opening->node, sizeof opening->node, options->node) != 0 ||
+        cake__options_copy(&opening->start.node, sizeof opening->start.node, options->node) != 0 ||
         (options->registers != NULL &&
-         cake__options_copy(&opening->registers, sizeof opening->registers, options->registers) != 0) ||
-        (options->groups != NULL && cake__options_copy(&opening->groups, sizeof opening->groups, options->groups) != 0))
+         cake__options_copy(&opening->start.registers, sizeof opening->start.registers, options->registers) != 0) ||
+        (options->groups != NULL &&
+         cake__options_copy(&opening->start.groups, sizeof opening->start.groups, options->groups) != 0))
         return cake__outcome_say(
             &opening->outcome, CAKE_EINVAL,
             "the options lack the node's configuration, or a struct was not initialized with its macro");
     if (options->open_store != NULL && options->storage != NULL)
         return cake__outcome_say(&opening->outcome, CAKE_EINVAL, "set either storage or open_store, but not both");
-    opening->groups.wal = opening->groups.snapshots = NULL;
+    opening->start.groups.wal = opening->start.groups.snapshots = NULL;
     options->storage = options->storage != NULL ? options->storage : "sqlite";
-    opening->node.cluster_id = opening->node.cluster_id != NULL ? opening->node.cluster_id : "datacake";
+    opening->start.node.cluster_id =
+        opening->start.node.cluster_id != NULL ? opening->start.node.cluster_id : "datacake";
     if (strcmp(options->storage, "sqlite") != 0 && strcmp(options->storage, "lmdb") != 0)
         return cake__outcome_say(&opening->outcome, CAKE_EINVAL, "the storage backend must be sqlite or lmdb, not %s",
                                  options->storage);
-    if (opening->node.node_id == 0 || !cake__is_name(cake__slice_str(opening->node.cluster_id), CAKE__NODE_NAME_MAX))
+    if (opening->start.node.node_id == 0 ||
+        !cake__is_name(cake__slice_str(opening->start.node.cluster_id), CAKE__NODE_NAME_MAX))
         return cake__outcome_say(&opening->outcome, CAKE_EINVAL,
                                  "the node ID must not be 0, and the cluster ID must have 1 to %u bytes of text",
                                  CAKE__NODE_NAME_MAX);
@@ -65,9 +63,9 @@ static int open_directory(opening_t *opening)
         return cake__outcome_say(&opening->outcome, CAKE_ECONFLICT, "%s is a backup; restore it into a data directory",
                                  path);
     const char *backend = opening->options.open_store != NULL ? CAKE__CUSTOM_BACKEND : opening->options.storage;
-    const int err =
-        cake__datadir_open(directory, &member_names, path, opening->node.node_id, opening->node.cluster_id, backend);
-    opening->node.generation = directory->generation;
+    const int err = cake__datadir_open(directory, &member_names, path, opening->start.node.node_id,
+                                       opening->start.node.cluster_id, backend);
+    opening->start.node.generation = directory->generation;
     if (err == 0)
         return 0;
     cake__log(&opening->instance->log, CAKE_LOG_ERROR, "%s", directory->message);
@@ -123,12 +121,19 @@ static int record_consistent_dbs(const cake__instance_t *instance, cake_storage_
     return err;
 }
 
-/* The store has checked the node ID of its data by now. */
-static int record_owner(opening_t *opening)
+static int open_custom_store(cake_storage_t **storage, void *arg)
 {
-    cake__datadir_t *directory = &opening->instance->directory;
-    const int err = cake__datadir_own(directory);
-    return err == 0 ? 0 : cake__outcome_say(&opening->outcome, err, "%s", directory->message);
+    const opening_t *opening = arg;
+    return opening->options.open_store(storage, opening->options.arg);
+}
+
+static int on_registers(cake_storage_t *storage, void *arg)
+{
+    const opening_t *opening = arg;
+    opening->instance->parts = opening->start.parts;
+    return opening->instance->has_directory
+               ? record_consistent_dbs(opening->instance, storage, opening->options.consistent_dbs)
+               : 0;
 }
 
 static int explain(opening_t *opening, const char *part, int err)
@@ -139,102 +144,52 @@ static int explain(opening_t *opening, const char *part, int err)
                                         cake_strerror(err));
 }
 
-static int open_storage(const opening_t *opening, bool has_registers, cake_storage_t **storage)
+static int explain_step(opening_t *opening, int err)
 {
-    if (!opening->instance->has_directory)
-        return cake_memory_open(storage);
-    const cake__backend_options_t backend = {.kind = opening->options.storage,
-                                             .shrinks = !opening->options.never_shrinks,
-                                             .omits_checksums = opening->options.omits_checksums,
-                                             .log = &opening->instance->log};
-    const cake__datadir_t *directory = &opening->instance->directory;
-    return has_registers ? cake__open_register_backend(backend, directory->registers_path, storage)
-                         : cake__open_backend(backend, directory->store_path, storage);
+    cake_cluster_outcome_t *outcome = &opening->outcome;
+    switch (opening->start.step) {
+    case CAKE__START_NODE:
+        return cake__outcome_say(outcome, err, "cannot start the node: %s", cake_strerror(err));
+    case CAKE__START_STORE_BACKEND:
+    case CAKE__START_STORE:
+        if (opening->options.open_store == NULL)
+            return explain(opening, "store", err);
+        return cake__outcome_say(outcome, err, "cannot open the store in the custom backend: %s", cake_strerror(err));
+    case CAKE__START_OWNER:
+        return cake__outcome_say(outcome, err, "%s", opening->instance->directory.message);
+    case CAKE__START_REGISTER_RECORDS:
+        return cake__outcome_say(outcome, err, "cannot record the consistent Redis databases of %s: %s",
+                                 opening->options.path, cake_strerror(err));
+    case CAKE__START_REGISTER_BACKEND:
+    case CAKE__START_REGISTER_PLACE:
+    case CAKE__START_REGISTERS:
+        return explain(opening, "registers", err);
+    default:
+        return explain(opening, "groups", err);
+    }
 }
 
-static int find_place(const opening_t *opening, const char *name, uint64_t *number)
+static int run_start(opening_t *opening)
 {
-    char path[CAKE__DATADIR_PATH_MAX + 16];
-    cake__place_t place = {0};
-    snprintf(path, sizeof path, "%s/%s", opening->instance->directory.path, name);
-    const int err = opening->instance->has_directory ? cake__place_find(path, &place) : 0;
-    *number = place.number;
-    return err;
-}
-
-static int open_store(opening_t *opening)
-{
-    cake_instance_t *parts = &opening->instance->parts;
-    cake_storage_t *storage = NULL;
+    cake__instance_t *instance = opening->instance;
     const cake_instance_options_t *options = &opening->options;
-    int err = options->open_store != NULL ? options->open_store(&storage, options->arg)
-                                          : open_storage(opening, false, &storage);
-    if (err == 0 && (err = cake_store_open(parts->node, storage, options->store, &parts->store)) != 0)
-        cake_storage_close(storage);
-    if (err != 0 && options->open_store != NULL)
-        return cake__outcome_say(&opening->outcome, err, "cannot open the store in the custom backend: %s",
-                                 cake_strerror(err));
-    return explain(opening, "store", err);
-}
-
-static int open_register_storage(opening_t *opening)
-{
-    const int err = opening->register_storage != NULL ? 0 : open_storage(opening, true, &opening->register_storage);
-    return explain(opening, "registers", err);
-}
-
-static int open_registers(opening_t *opening)
-{
-    cake__instance_t *instance = opening->instance;
-    opening->registers.store = instance->parts.store;
-    int err = open_register_storage(opening);
-    if (err != 0)
-        return err;
-    if (instance->has_directory &&
-        (err = record_consistent_dbs(instance, opening->register_storage, opening->options.consistent_dbs)) != 0)
-        return cake__outcome_say(&opening->outcome, err, "cannot record the consistent Redis databases of %s: %s",
-                                 instance->directory.path, cake_strerror(err));
-    err = find_place(opening, "registers", &opening->registers.place);
-    if (err == 0)
-        err = cake_registers_open(instance->parts.node, opening->register_storage, &opening->registers,
-                                  &instance->parts.registers);
-    if (err == 0)
-        opening->register_storage = NULL;
-    return explain(opening, "registers", err);
-}
-
-static int open_group_storages(opening_t *opening)
-{
-    const cake__instance_t *instance = opening->instance;
-    const char *dir = instance->has_directory ? instance->directory.path : NULL;
-    const int err = opening->groups.wal != NULL ? 0 : cake__open_group_backends(dir, &instance->log, &opening->groups);
-    return explain(opening, "groups", err);
-}
-
-static int open_groups(opening_t *opening)
-{
-    cake__instance_t *instance = opening->instance;
-    cake_groups_options_t *options = &opening->groups;
-    options->registers = instance->parts.registers;
-    if (options->diverged_dir == NULL && instance->has_directory)
-        options->diverged_dir = instance->directory.diverged_path;
-    int err = open_group_storages(opening);
-    if (err != 0)
-        return err;
-    err = find_place(opening, CAKE__DATADIR_WAL, &options->place);
-    if (err == 0)
-        err = cake_groups_open(instance->parts.node, options, &instance->parts.groups);
-    if (err == 0)
-        options->wal = options->snapshots = NULL;
-    return explain(opening, "groups", err);
-}
-
-static int open_existing_storages(opening_t *opening)
-{
-    const char *dir = opening->instance->directory.path;
-    const int err = cake__datadir_has(dir, "registers") ? open_register_storage(opening) : 0;
-    const bool has_groups = opening->options.groups != NULL && cake__datadir_has(dir, CAKE__DATADIR_WAL);
-    return err == 0 && has_groups ? open_group_storages(opening) : err;
+    cake__start_t *start = &opening->start;
+    start->directory = instance->has_directory ? &instance->directory : NULL;
+    start->backend = (cake__backend_options_t){.kind = options->storage,
+                                               .shrinks = !options->never_shrinks,
+                                               .omits_checksums = options->omits_checksums,
+                                               .log = &instance->log};
+    start->store = options->store;
+    start->checks_groups = options->groups != NULL;
+    start->open_store = options->open_store != NULL ? open_custom_store : NULL;
+    start->on_registers = on_registers;
+    start->arg = opening;
+    int err = cake__start_node(start);
+    if (err == 0 && options->groups != NULL)
+        err = cake__start_groups(start);
+    instance->parts = start->parts;
+    cake__start_end(start);
+    return err == 0 ? 0 : explain_step(opening, err);
 }
 
 static int follow_settings(opening_t *opening)
@@ -257,23 +212,9 @@ static int open_parts(opening_t *opening)
     cake__instance_t *instance = opening->instance;
     instance->directory.lock = -1;
     instance->has_directory = opening->options.path != NULL;
-    instance->log = opening->node.log != NULL ? *opening->node.log : cake__log_default;
+    instance->log = opening->start.node.log != NULL ? *opening->start.node.log : cake__log_default;
     int err = instance->has_directory ? open_directory(opening) : 0;
-    if (err == 0 && (err = cake_node_start(&opening->node, &instance->parts.node)) != 0)
-        return cake__outcome_say(&opening->outcome, err, "cannot start the node: %s", cake_strerror(err));
-    if (err == 0 && instance->has_directory)
-        err = open_existing_storages(opening);
-    if (err == 0)
-        err = open_store(opening);
-    if (err == 0 && instance->has_directory)
-        err = record_owner(opening);
-    if (err == 0)
-        err = open_registers(opening);
-    if (err == 0 && opening->options.groups != NULL)
-        err = open_groups(opening);
-    cake_storage_close(opening->register_storage);
-    cake_storage_close(opening->groups.wal);
-    cake_storage_close(opening->groups.snapshots);
+    err = err != 0 ? err : run_start(opening);
     return err != 0 ? err : follow_settings(opening);
 }
 

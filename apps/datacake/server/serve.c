@@ -49,21 +49,6 @@ static uint64_t store_footprint(const server_t *server)
     return server->max_process_mib == 0 ? 0 : 14 * process_sixteenth(server) - ((uint64_t)PROCESS_BASE_MIB << 20);
 }
 
-static int open_storage(server_t *server, bool has_registers, cake_storage_t **storage)
-{
-    if (is_in_memory(server)) {
-        cake_memory_options_t memory = CAKE_MEMORY_OPTIONS_INIT;
-        memory.max_bytes = server->max_memory_mib << 20;
-        memory.max_footprint_bytes = has_registers ? process_sixteenth(server) : store_footprint(server);
-        return cake_memory_open_with(&memory, storage);
-    }
-    const cake__backend_options_t backend = {server->storage_name, has_registers ? 1 : (unsigned)server->lanes,
-                                             !args_has(server->args, "no-shrink"),
-                                             args_has(server->args, "no-checksums"), &server->hook};
-    return has_registers ? cake__open_register_backend(backend, server->datadir.registers_path, storage)
-                         : cake__open_backend(backend, server->datadir.store_path, storage);
-}
-
 static int fail_storage(server_t *server, const char *path, int err)
 {
     const char *hint = "";
@@ -94,10 +79,7 @@ static int open_data(server_t *server)
         return fail(args, EXIT_OTHER, "cannot write %s/" CAKE__DATADIR_SETTINGS ": %s", path, strerror(errno));
     int status =
         is_in_memory(server) ? 0 : groups_check_modes(args, server->datadir.path, &server->redis, &server->log);
-    if (status != 0)
-        return server_blame_settings(server, status);
-    int err = open_storage(server, false, &server->storage);
-    return err == 0 ? 0 : fail_storage(server, server->datadir.store_path, err);
+    return server_blame_settings(server, status);
 }
 
 static int fail_node(server_t *server, const cake_node_config_t *config, int err)
@@ -132,38 +114,6 @@ static int open_env(server_t *server)
     return fail(server->args, EXIT_OTHER, "%s", why);
 }
 
-static int start_node(server_t *server)
-{
-    const args_t *args = server->args;
-    const char *seeds[SEEDS_MAX];
-    cake_node_config_t config = CAKE_NODE_CONFIG_INIT;
-    config.node_id = (uint16_t)server->node_id;
-    config.listen_addr = args_setting(args, "listen");
-    config.public_addr = args_value(args, "public", NULL);
-    config.seeds = seeds;
-    config.seed_count = args_values(args, "seed", seeds, SEEDS_MAX);
-    config.cluster_id = args_setting(args, "cluster-id");
-    config.data_center = args_setting(args, "data-center");
-    config.generation = server->datadir.generation;
-    config.bootstrap_expect = server->bootstrap_expect;
-    security_configure(&server->security, &config);
-    if (args_has(args, "demo-faults") && faults_install(server->env) != 0)
-        return fail(args, EXIT_OTHER, "out of memory");
-    config.env = server->env;
-    int err = cake_node_start(&config, &server->node);
-    security_wipe(&server->security);
-    if (err == 0)
-        err = cake_node_publish(server->node, CAKE__SETTINGS_SERVER, &(uint8_t){redis_is_enabled(&server->redis)}, 1);
-    /* Opening the data can take minutes. Until then, the inventory of the groups must not pass over this node. */
-    if (err == 0 && (server->redis.consistent_dbs != 0 || server->redis.keeps_groups))
-        err = cake_node_publish(server->node, CAKE_GROUPS_PUBLISHED, "", 1);
-    if (err == 0 && server->front->has_password)
-        err = cake_node_publish(server->node, HAS_PASSWORD_PUBLISHED, "", 1);
-    if (err != 0 && server->node != NULL && cake_node_is_duplicate(server->node))
-        return server_fail_duplicate(server);
-    return err == 0 ? 0 : fail_node(server, &config, err);
-}
-
 /* what: "store" or "registers", which has refused the storage in path */
 static int fail_to_open(server_t *server, const char *what, const char *path, int err)
 {
@@ -182,17 +132,69 @@ static int fail_to_open(server_t *server, const char *what, const char *path, in
     return fail(server->args, EXIT_OTHER, "cannot open the %s: %s", what, why);
 }
 
-/* datadir/backends.h says why these backends open before the store. */
-static int open_existing_storages(server_t *server)
+static int fail_start(server_t *server, int err)
 {
-    if (is_in_memory(server))
-        return 0;
-    const bool has_registers = cake__datadir_has(server->datadir.path, "registers");
-    const int err = has_registers ? open_storage(server, true, &server->register_storage) : 0;
-    return err == 0 ? server_open_group_storages(server) : fail_storage(server, server->datadir.registers_path, err);
+    const cake__datadir_t *datadir = &server->datadir;
+    switch (server->start.step) {
+    case CAKE__START_STORE_BACKEND:
+        return fail_storage(server, datadir->store_path, err);
+    case CAKE__START_NODE:
+        if (server->node != NULL && cake_node_is_duplicate(server->node))
+            return server_fail_duplicate(server);
+        return fail_node(server, &server->start.node, err);
+    case CAKE__START_REGISTER_BACKEND:
+    case CAKE__START_REGISTER_RECORDS:
+        return fail_storage(server, datadir->registers_path, err);
+    case CAKE__START_STORE:
+        return fail_to_open(server, "store", datadir->store_path, err);
+    case CAKE__START_OWNER:
+        return fail(server->args, EXIT_OTHER, "%s", datadir->message);
+    case CAKE__START_REGISTER_PLACE:
+        return fail(server->args, EXIT_OTHER, "cannot use %s/place: %s", datadir->registers_path, strerror(errno));
+    case CAKE__START_REGISTERS:
+        return fail_to_open(server, "registers", datadir->registers_path, err);
+    default:
+        return groups_report_error(server->args, &server->log, &server->start, err);
+    }
 }
 
-static int open_store(server_t *server)
+static int on_node(void *arg)
+{
+    server_t *server = arg;
+    cake_node_t *node = server->start.parts.node;
+    security_wipe(&server->security);
+    int err = cake_node_publish(node, CAKE__SETTINGS_SERVER, &(uint8_t){redis_is_enabled(&server->redis)}, 1);
+    /* Opening the data can take minutes. Until then, the inventory of the groups must not pass over this node. */
+    if (err == 0 && (server->redis.consistent_dbs != 0 || server->redis.keeps_groups))
+        err = cake_node_publish(node, CAKE_GROUPS_PUBLISHED, "", 1);
+    return err == 0 && server->front->has_password ? cake_node_publish(node, HAS_PASSWORD_PUBLISHED, "", 1) : err;
+}
+
+static int on_registers(cake_storage_t *storage, void *arg)
+{
+    server_t *server = arg;
+    return record_find_registers(&server->modes, storage, &server->redis);
+}
+
+static cake_node_config_t configure_node(server_t *server, const char *seeds[SEEDS_MAX])
+{
+    const args_t *args = server->args;
+    cake_node_config_t config = CAKE_NODE_CONFIG_INIT;
+    config.node_id = (uint16_t)server->node_id;
+    config.listen_addr = args_setting(args, "listen");
+    config.public_addr = args_value(args, "public", NULL);
+    config.seeds = seeds;
+    config.seed_count = args_values(args, "seed", seeds, SEEDS_MAX);
+    config.cluster_id = args_setting(args, "cluster-id");
+    config.data_center = args_setting(args, "data-center");
+    config.generation = server->datadir.generation;
+    config.bootstrap_expect = server->bootstrap_expect;
+    config.env = server->env;
+    security_configure(&server->security, &config);
+    return config;
+}
+
+static cake_store_options_t configure_store(const server_t *server)
 {
     cake_store_options_t options = CAKE_STORE_OPTIONS_INIT;
     options.timeout_ms = server->timeout_ms;
@@ -204,45 +206,59 @@ static int open_store(server_t *server)
     options.tombstone_min_age_ms = server->max_process_mib != 0 ? 1000 : 0; /* Tombstones use a part of the limit. */
     options.queue_bytes =
         process_sixteenth(server) / 2; /* Each peer has a queue, and most clusters have three nodes. */
-    int err = cake_store_open(server->node, server->storage, &options, &server->store);
-    if (err != 0)
-        return fail_to_open(server, "store", server->datadir.store_path, err);
-    server->storage = NULL; /* the store's now */
-    return cake__datadir_own(&server->datadir) == 0 ? 0 : fail(server->args, EXIT_OTHER, "%s", server->datadir.message);
+    return options;
 }
 
-static int open_registers(server_t *server)
+static cake_registers_options_t configure_registers(const server_t *server)
 {
-    const char *path = server->datadir.registers_path;
     cake_registers_options_t options = CAKE_REGISTERS_OPTIONS_INIT;
-    cake__place_t place = {0};
-    if (!is_in_memory(server) && !cake__datadir_has_room_for_registers(&server->datadir)) {
-        log_line(&server->log, CAKE_LOG_WARN, "%s", HTTP_NO_REGISTERS);
-        return 0;
-    }
-    int err = server->register_storage != NULL ? 0 : open_storage(server, true, &server->register_storage);
-    if (err == 0)
-        err = record_find_registers(&server->modes, server->register_storage, &server->redis);
-    if (err != 0)
-        return fail_storage(server, path, err);
-    if (!is_in_memory(server) && cake__place_find(path, &place) != 0)
-        return fail(server->args, EXIT_OTHER, "cannot use %s/place: %s", path, strerror(errno));
-    if (!is_in_memory(server) && place.marks.born_ns == 0 && place.marks.inode == 0)
-        log_line(&server->log, CAKE_LOG_INFO,
-                 "on this file system, the node cannot tell %s from a copy of it; copy it only with datacake backup",
-                 path);
-    options.store = server->store;
     options.timeout_ms = server->timeout_ms;
     options.is_manual = server->options.has_manual_voters;
     options.patience_ms = server->patience_s * 1000;
     options.replace_after_ms = server->options.replace_after_ms;
-    options.place = place.number;
-    err = cake_registers_open(server->node, server->register_storage, &options, &server->registers);
-    if (err != 0)
-        return fail_to_open(server, "registers", path, err);
-    server->register_storage = NULL;
-    server->redis.registers = server->registers;
-    return 0;
+    return options;
+}
+
+/* Runs the start sequence of datadir/start.h with the flags, up to the registers. */
+static int start_node(server_t *server)
+{
+    const args_t *args = server->args;
+    const char *seeds[SEEDS_MAX];
+    const cake_store_options_t store = configure_store(server);
+    cake_memory_options_t store_memory = CAKE_MEMORY_OPTIONS_INIT, register_memory = CAKE_MEMORY_OPTIONS_INIT;
+    store_memory.max_bytes = register_memory.max_bytes = server->max_memory_mib << 20;
+    store_memory.max_footprint_bytes = store_footprint(server);
+    register_memory.max_footprint_bytes = process_sixteenth(server);
+    if (args_has(args, "demo-faults") && faults_install(server->env) != 0)
+        return fail(args, EXIT_OTHER, "out of memory");
+    const bool has_room = !is_in_memory(server) && cake__datadir_has_room_for_registers(&server->datadir);
+    server->start =
+        (cake__start_t){.directory = is_in_memory(server) ? NULL : &server->datadir,
+                        .backend = {server->storage_name, (unsigned)server->lanes, !args_has(args, "no-shrink"),
+                                    args_has(args, "no-checksums"), &server->hook},
+                        .store_memory = &store_memory,
+                        .register_memory = &register_memory,
+                        .node = configure_node(server, seeds),
+                        .store = &store,
+                        .registers = configure_registers(server),
+                        .groups = CAKE_GROUPS_OPTIONS_INIT,
+                        .checks_groups = server_needs_groups(server, &server->redis, has_room),
+                        .may_omit_registers = true,
+                        .on_node = on_node,
+                        .on_registers = on_registers,
+                        .arg = server};
+    int err = cake__start_node(&server->start);
+    if (err == 0 && is_in_memory(server)) { /* Such a node can still have a directory, for its generation. */
+        server->start.step = CAKE__START_OWNER;
+        err = cake__datadir_own(&server->datadir);
+    }
+    security_wipe(&server->security);
+    server->node = server->start.parts.node;
+    server->store = server->start.parts.store;
+    server->registers = server->redis.registers = server->start.parts.registers;
+    if (err == 0 && server->registers == NULL)
+        log_line(&server->log, CAKE_LOG_WARN, "%s", HTTP_NO_REGISTERS);
+    return err == 0 ? 0 : fail_start(server, err);
 }
 
 static int open_http(server_t *server)
@@ -402,10 +418,7 @@ static void stop(server_t *server)
     http_stop(server->http);
     diagnosis_free(&server->diagnosis);
     cake_node_stop(server->node);
-    cake_storage_close(server->storage);
-    cake_storage_close(server->register_storage);
-    cake_storage_close(server->group_storages.wal);
-    cake_storage_close(server->group_storages.snapshots);
+    cake__start_end(&server->start);
     if (server->http_socket >= 0)
         close(server->http_socket);
     SSL_CTX_free(server->certificate);
@@ -447,12 +460,6 @@ static int serve(server_t *server, const sigset_t *signals)
         status = open_data(server);
     if (status == 0)
         status = start_node(server);
-    if (status == 0)
-        status = open_existing_storages(server);
-    if (status == 0)
-        status = open_store(server);
-    if (status == 0)
-        status = open_registers(server);
     if (status == 0)
         status = record_start(server->args, is_in_memory(server) ? NULL : server->datadir.path, server->store,
                               &server->modes, &server->redis, &server->log);

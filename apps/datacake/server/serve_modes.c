@@ -10,43 +10,23 @@ static const char *data_dir_of(const server_t *server)
     return is_in_memory(server) ? NULL : server->datadir.path;
 }
 
-static bool needs_groups(const server_t *server, const redis_flags_t *redis, bool has_registers)
+bool server_needs_groups(const server_t *server, const redis_flags_t *redis, bool has_registers)
 {
     const char *dir = data_dir_of(server);
     return redis->consistent_dbs != 0 || (redis->keeps_groups && has_registers) ||
            (dir != NULL && cake__datadir_has(dir, CAKE__DATADIR_PROGRAMS));
 }
 
-static groups_setup_t setup_of(server_t *server, const args_t *args, const redis_flags_t *redis)
-{
-    return (groups_setup_t){.args = args,
-                            .has_redis_port = redis_is_enabled(redis),
-                            .has_databases = redis->consistent_dbs != 0,
-                            .machine_name = server->machine_name,
-                            .log = &server->log,
-                            .hook = &server->hook,
-                            .node = server->node,
-                            .registers = server->registers,
-                            .storages = &server->group_storages,
-                            .dir = data_dir_of(server),
-                            .diverged_dir = server->datadir.diverged_path};
-}
-
-int server_open_group_storages(server_t *server)
-{
-    const groups_setup_t setup = setup_of(server, server->args, &server->redis);
-    const bool is_needed = needs_groups(server, &server->redis, cake__datadir_has_room_for_registers(&server->datadir));
-    return is_needed && cake__datadir_has(setup.dir, CAKE__DATADIR_WAL) ? groups_open_storages(&setup) : 0;
-}
-
 int server_open_groups(server_t *server, const args_t *args, const redis_flags_t *redis)
 {
-    const groups_setup_t setup = setup_of(server, args, redis);
-    if (!needs_groups(server, redis, server->registers != NULL) || server->redis.groups != NULL)
+    if (!server_needs_groups(server, redis, server->registers != NULL) || server->redis.groups != NULL)
         return 0;
     if (atomic_load(&server->front->was_ready) && cake__cluster_stay_ready(server->node) != 0)
         return fail(args, EXIT_OTHER, "out of memory");
-    return groups_open(&setup, &server->redis.groups);
+    server->start.groups.machine_name = server->machine_name;
+    const int status = groups_open(args, &server->log, redis, &server->start);
+    server->redis.groups = server->start.parts.groups;
+    return status;
 }
 
 int server_check_modes(const server_t *server, const server_t *candidate, bool checks_records)

@@ -40,10 +40,7 @@ typedef struct server {
     cake_log_t hook;
     cake__datadir_t datadir;
     cake_env_t *env;
-    cake_storage_t *storage;          /* until the store has it */
-    cake_storage_t *register_storage; /* The server owns this backend until the registers have it. */
-    cake_groups_options_t
-        group_storages; /* The server owns the two backends in this struct until the groups have them. */
+    cake__start_t start;
     cake_node_t *node;
     cake_store_t *store;
     cake_registers_t *registers; /* NULL: there was no room for them */
@@ -93,8 +90,8 @@ int server_load_settings(server_t *server);
 int server_blame_settings(const server_t *server, int status);
 /* Starts to follow the settings of the cluster. */
 int server_open_settings(server_t *server);
-/* Opens the backends of those groups, if the data directory has them. */
-int server_open_group_storages(server_t *server);
+/* Returns whether the node needs the Raft groups with these flags. */
+bool server_needs_groups(const server_t *server, const redis_flags_t *redis, bool has_registers);
 /* Opens the Raft groups if they are not open, and if the node needs them with these flags. */
 int server_open_groups(server_t *server, const args_t *args, const redis_flags_t *redis);
 /* Checks whether the node could run with the modes of a candidate (serve_cluster.c). Its records forbid a mode other
