@@ -174,7 +174,8 @@ static bool is_expected(const cake__op_t *op, int err)
         return op->has_condition;
     case CAKE_EBUSY:
         /* A voter of a shard rejects a forwarded request that arrives after its deadline. */
-        return (trial->plan.pending_bytes != 0 || trial->shards != NULL) && cake__excuse_store_unavailable(&needs);
+        return cake__waive(trial, "error-with-too-few-replicas", trial->shards != NULL && has_too_few_replicas(op)) ||
+               ((trial->plan.pending_bytes != 0 || trial->shards != NULL) && cake__excuse_store_unavailable(&needs));
     case CAKE_EUNCERTAIN: /* While a keyspace changes its replica count, only some shards may reach a level. */
         return is_write(op) && !cake__has_run_locally(op) &&
                (cake__waive(trial, "error-with-too-few-replicas", op->parts > 0 && has_too_few_replicas(op)) ||
