@@ -358,7 +358,7 @@ static void note_timestamp(const cake_result_t *result, void *timestamp)
     *(cake_hlc_t *)timestamp = result->timestamp;
 }
 
-/* The restarted node waits for the time of node 3. A recovery that removes that node ends the wait between two ticks. */
+/* The restarted node waits for the time of node 3. A recovery that removes node 3 ends the wait between two ticks. */
 static void a_write_does_not_overtake_a_held_one(void **state)
 {
     cluster_t cluster = {0};

@@ -186,6 +186,10 @@ static bool must_hold(const cake__write_call_t *write)
 static void on_deadline(void *arg)
 {
     cake__write_call_t *write = arg;
+    if (write->phase == CAKE__WRITE_HELD && !must_hold(write)) {
+        cake__writes_release_held(write->store);
+        return;
+    }
     if (write->phase == CAKE__WRITE_HELD && write->store->router->is_closed(write->store, write->keyspace_name)) {
         const char *message = "the keyspace is being created or deleted as a sharded keyspace; try again";
         cake__write_complete(write, &(cake_result_t){.err = CAKE_EUNAVAILABLE, .message = message});
@@ -539,13 +543,10 @@ static void begin(cake__write_call_t *write)
  * that level must not overtake the held ones. */
 static void release_earlier(cake_store_t *store, cake_consistency_t level)
 {
-    const unsigned bit = 1u << level;
-    if (!cake__writes_may_begin(store, level)) {
-        store->writing->held_levels |= bit;
-    } else if ((store->writing->held_levels & bit) != 0) {
-        store->writing->held_levels &= ~bit;
+    if (!cake__writes_may_begin(store, level))
+        store->writing->held_levels |= 1u << level;
+    else if ((store->writing->held_levels >> level & 1) != 0)
         cake__writes_release_held(store);
-    }
 }
 
 static void on_posted(void *arg)
@@ -589,8 +590,13 @@ void cake__writes_send_again(cake__peer_t *peer)
     cake__write_send_again(CAKE_CONTAINER_OF(link, cake__write_call_t, link), peer);
 }
 
+/* A released write to a local shard can start another write, which must not begin a second release. */
 void cake__writes_release_held(cake_store_t *store)
 {
+    for (unsigned rest = store->writing->held_levels; rest != 0; rest &= rest - 1) {
+        if (cake__writes_may_begin(store, (cake_consistency_t)__builtin_ctz(rest)))
+            store->writing->held_levels &= ~(1u << __builtin_ctz(rest));
+    }
     CAKE_LIST_FOR_EACH_SAFE(link, &store->writing->calls)
     {
         cake__write_call_t *write = CAKE_CONTAINER_OF(link, cake__write_call_t, link);
