@@ -103,7 +103,10 @@ static void a_clock_that_was_far_ahead_is_skewed_until_that_time_has_come(void *
     (void)advance(world);
     assert_int_equal(advance(world), 1u << CAKE__FAULT_SKEW);
     cake__world_jump_clock(world, 3600000);
-    assert_int_equal(advance(world), 1u << CAKE__FAULT_SKEW);
+    for (uint32_t number = 1; number <= 3; number++) /* The step itself is a fault of every clock. */
+        assert_true(
+            cake__host_has_had_fault(cake__world_host(world, number), CAKE__FAULT_SKEW, cake__world_now_ns(world) - 1));
+    cake__world_run_for(world, STEP_NS);
     assert_int_equal(advance(world), 0);
     cake__world_free(world);
 }
