@@ -2,7 +2,9 @@
 #include <stdlib.h>
 
 #include "cluster/imposed_layout_test.h"
+#include "hlc/classes.h"
 #include "sim/env/world.h"
+#include "store/replicas/peers.h"
 #include "store/sharding/route.h"
 
 #define ORIGIN  4
@@ -167,6 +169,29 @@ static void a_forwarded_write_waits_for_the_disk_of_a_former_replica(void **stat
     voting_close(&voting);
 }
 
+/* The first write arrives at its failed voter after the second write has run elsewhere. */
+static void a_write_passes_an_earlier_one_whose_voter_has_failed(void **state)
+{
+    voting_t voting = {0};
+    int first, second;
+    open_with_voters(&voting, "12");
+    const cake_key_t key = cake_key_str("key");
+    cake_result_t result;
+    assert_int_equal(cake_store_write(store_at(&voting, ORIGIN), "ks", &(cake_edit_t){.key = key}, 1, NULL, &result),
+                     0);
+    const uint32_t voter = (uint32_t)(result.timestamp % CAKE__STAMP_CLASSES);
+    cake__world_slow_link(voting.cluster.world, ORIGIN, voter, 500 * CAKE_NS_PER_MS);
+    start_put(&voting, "key", "first", &first);
+    pass_ms(&voting, 10);
+    cake__peer_find(store_at(&voting, ORIGIN), (uint16_t)voter)->sharding.failed_ns = CAKE_NEVER;
+    start_put(&voting, "key", "second", &second);
+    pass_ms(&voting, 100);
+    assert_true(first == PENDING && second == 0);
+    pass_ms(&voting, 5000);
+    assert_text(&voting.cluster, (int)voter, "key", "second");
+    voting_close(&voting);
+}
+
 /* ---- Slow and broken connections ---- */
 
 static void requests_need_one_round_trip_while_earlier_messages_are_in_flight(void **state)
@@ -252,6 +277,7 @@ int main(void)
         cmocka_unit_test(a_refused_write_waits_for_the_reply_to_a_later_one),
         cmocka_unit_test(a_local_write_waits_for_a_forwarded_write_to_its_key),
         cmocka_unit_test(a_forwarded_write_waits_for_the_disk_of_a_former_replica),
+        cmocka_unit_test(a_write_passes_an_earlier_one_whose_voter_has_failed),
         cmocka_unit_test(requests_need_one_round_trip_while_earlier_messages_are_in_flight),
         cmocka_unit_test(idle_connections_that_have_broken_silently_are_replaced),
         cmocka_unit_test(a_reply_is_repeated_on_a_new_connection),

@@ -54,7 +54,7 @@ static void withdraw(request_t *request)
 {
     if (!request->spec.is_repeatable)
         release_id(request);
-    request->is_sent = request->is_started = false;
+    request->is_sent = request->is_started = request->is_in_doubt = false;
     cake__list_remove(&request->queue_link);
     request->shard->store->env->ops->timer_cancel(request->shard->store->env, &request->timer);
 }
@@ -214,11 +214,6 @@ static void on_timer(void *arg)
         arm_timer(request, request->spec.patience_ms);
 }
 
-static bool is_unwell(const cake__peer_t *peer)
-{
-    return peer->sharding.failed_ns > peer->heard_ns || peer->status == CAKE_SUSPECT || !peer->has_store;
-}
-
 static bool is_local_quorum(const request_t *request)
 {
     return request->spec.is_local_quorum || request->spec.read_level == CAKE_LOCAL_QUORUM;
@@ -354,13 +349,14 @@ static void pause_request(request_t *request)
     arm_timer(request, cake__min_u64(UINT64_C(1) << cake__min_u64(request->pauses++, 8), PAUSE_MAX_MS));
 }
 
-/* Returns false if the write has to wait for earlier writes, which wake it. */
+/* Returns false if the write has to wait for earlier writes. They wake it, and its timer notices a failed voter. */
 static bool take_turn(request_t *request, bool is_sending)
 {
     if (cake__tickets_have_turn(request, is_sending))
         return true;
     request->has_waited = true;
-    arm_timer(request, CAKE__TIME_MAX_MS);
+    if (!cake__tickets_pass_failed(request))
+        arm_timer(request, request->spec.patience_ms);
     return false;
 }
 
@@ -551,8 +547,11 @@ static void recall_requests(message_t *message, bool is_undelivered, bool is_ref
     cake__peer_t *peer = message->peer;
     peer->sharding.failed_ns = cake__now_ns(peer->store->env);
     for (request_t *request; (request = pop_request(&message->requests)) != NULL;) {
+        request->is_in_doubt = true;
         if (is_undelivered || request->spec.is_repeatable)
             recall(request, is_refused);
+        else
+            cake__tickets_wake_next(request);
     }
     for (request_t *request; (request = pop_request(&peer->sharding.requests)) != NULL;)
         recall(request, is_refused);

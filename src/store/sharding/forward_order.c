@@ -5,10 +5,14 @@
  *
  * A voter nearly always accepts or refuses consecutive writes together, and the origin then repeats them in their
  * order. If the voter refuses a write and runs a later one, the earlier write is *overtaken*. That write fails with its
- * refusal, because a repetition would replace the newer value. */
-#include "store/replicas/peers.h"
+ * refusal, because a repetition would replace the newer value.
+ *
+ * If the voter of a write fails, the outcome stays unknown until the timeout. A later write does not wait that long. It
+ * advances the clock to the limit of the earlier write's timestamps, and so wins even if the earlier write runs. */
 #include "store/sharding/forward_private.h"
 #include "store/writing/write.h"
+
+#define LEAP_MAX_MS 3000u /* The clock advances by at most this much, as it does after a restart. */
 
 static cake__map_t *last_tickets(const cake__store_shard_t *shard)
 {
@@ -111,6 +115,28 @@ void cake__tickets_return(request_t *request, bool may_have_run)
         wake(ticket->later);
     }
     request->ticket_count = 0;
+}
+
+static bool may_pass(const request_t *earlier)
+{
+    const cake__peer_t *peer = earlier->peer;
+    return earlier->is_sent && peer != NULL &&
+           (earlier->is_in_doubt || is_unwell(peer) || !cake__peer_is_there(peer)) &&
+           earlier->stamp_limit <= cake_hlc_from_parts(cake__wall_ms(peer->store->env) + LEAP_MAX_MS, 0);
+}
+
+bool cake__tickets_pass_failed(request_t *request)
+{
+    for (const ticket_t *ticket = request->tickets; ticket < request->tickets + request->ticket_count; ticket++) {
+        request_t *earlier = ticket->earlier != NULL ? ticket->earlier->request : NULL;
+        if (earlier == NULL || !may_pass(earlier) ||
+            cake_node_observe(request->shard->store->node, earlier->stamp_limit) != 0)
+            continue;
+        earlier->is_overtaken = true;
+        cake__tickets_return(earlier, true);
+        return true;
+    }
+    return false;
 }
 
 bool cake__shard_admit_write(cake__store_shard_t *shard, unsigned slot)

@@ -3,6 +3,7 @@
 #ifndef CAKE_STORE_SHARDING_FORWARD_PRIVATE_H
 #define CAKE_STORE_SHARDING_FORWARD_PRIVATE_H
 
+#include "store/replicas/peers.h"
 #include "store/sharding/forward.h"
 
 #define REPLY_KIND 0u
@@ -42,6 +43,7 @@ typedef struct request {
     uint64_t id;        /* This is the key in by_id, or 0. A read keeps its ID when it is sent again. */
     uint8_t attempt;    /* This counter is the low byte of the tag, and wraps around. */
     bool is_sent;       /* The request waits for the reply of the chosen voter. */
+    bool is_in_doubt;   /* The message with the write has failed, but may have arrived. */
     bool is_started;    /* The voter has confirmed that the write has its place in the voter's order. */
     uint64_t message;   /* The request has left in this message to the peer. */
     cake_hlc_t stamp_limit;
@@ -84,6 +86,11 @@ static inline cake_hlc_t clock_now(const cake_store_t *store)
     return cake__max_u64(cake_hlc_from_parts(cake__wall_ms(store->env), 0), cake_clock_last(&store->node->clock));
 }
 
+static inline bool is_unwell(const cake__peer_t *peer)
+{
+    return peer->sharding.failed_ns > peer->heard_ns || peer->status == CAKE_SUSPECT || !peer->has_store;
+}
+
 static inline bool is_queued(const request_t *request)
 {
     return !request->is_sent && request->timer.is_armed && cake__list_is_linked(&request->queue_link);
@@ -100,6 +107,9 @@ bool cake__tickets_have_turn(const request_t *request, bool is_sending);
 
 /* Returns whether a later write waits for a reply. Only that reply shows whether this write may be sent again. */
 bool cake__tickets_are_followed(const request_t *request);
+
+/* Gives up the place of an earlier write whose voter has failed. Returns true if that has made the request due. */
+bool cake__tickets_pass_failed(request_t *request);
 
 /* Makes the next write of each slot due, if that write is pausing. */
 void cake__tickets_wake_next(const request_t *request);
