@@ -5,6 +5,7 @@
 #include "sim/workloads/registers.h"
 #include "sim/workloads/scenes.h"
 #include "sim/workloads/store_shards.h"
+#include "store/replicas/join.h"
 
 /* A restarted node joins after 1.1 seconds, and an election ends about 1.5 seconds after a leader has fallen silent. */
 #define RESUMPTION_NS      (2 * CAKE__SECOND_NS)
@@ -94,7 +95,7 @@ cake__needs_t cake__needs_of_store(const cake__trial_node_t *node, uint64_t sent
 {
     const cake__trial_t *trial = node->trial;
     cake__needs_t needs = cake__needs_of_node(node, sent_ns);
-    if (node->state == CAKE__IS_UP && !node->store->is_joined) {
+    if (node->state == CAKE__IS_UP && cake__join_is_outside(node->store)) {
         needs.essential = all_nodes(trial);
     } else if (trial->shards != NULL) {
         needs.essential = replicas_of_shards(&needs, keyspace, key);

@@ -168,6 +168,27 @@ static void a_replica_that_is_still_joining_does_not_delay_the_next_one(void **s
     cluster_close(&cluster);
 }
 
+/* Node 1 has counted only itself, so it needs the response of node 2 to settle. */
+static void a_node_that_restarts_while_joining_does_not_wait_for_a_settled_replica(void **state)
+{
+    cluster_t cluster = {.options.join_timeout_ms = 600000};
+    refusing_meta_t disk;
+    cluster_open(&cluster, 1, 1, NULL);
+    cluster_add(&cluster);
+    start_with_new_disk(&cluster, 2, &disk, "joined", 0);
+    cake__world_run_for(cluster.world, 2 * SECOND_NS);
+    cluster_crash(&cluster, 2);
+    disk.name = "none";
+    cluster_add(&cluster);
+    cluster_start(&cluster, 3);
+    cake__world_run_for(cluster.world, 2 * SECOND_NS);
+    assert_false(is_settled(&cluster, 1));
+    cluster_start(&cluster, 2);
+    cake__world_run_for(cluster.world, 2 * SECOND_NS);
+    assert_int_equal(put_text(&cluster, 2, "k", "v", CAKE_ALL), 0);
+    cluster_close(&cluster);
+}
+
 /* Half of the base is removed, so node 1 must catch up with all remaining replicas, and node 4 is one of them. */
 static void a_replica_that_is_still_joining_does_not_delay_a_removal(void **state)
 {
@@ -380,6 +401,7 @@ int main(void)
         cmocka_unit_test(several_nodes_join_a_node_of_the_first_release_while_clients_write),
         cmocka_unit_test(the_second_node_adopts_the_base_of_the_first_one),
         cmocka_unit_test(a_replica_that_is_still_joining_does_not_delay_the_next_one),
+        cmocka_unit_test(a_node_that_restarts_while_joining_does_not_wait_for_a_settled_replica),
         cmocka_unit_test(a_replica_that_is_still_joining_does_not_delay_a_removal),
         cmocka_unit_test(an_empty_disk_with_the_length_of_a_lost_one_completes_no_majority),
         cmocka_unit_test(a_new_disk_reports_its_length_only_after_storing_it),
