@@ -192,6 +192,25 @@ static void a_write_passes_an_earlier_one_whose_voter_has_failed(void **state)
     voting_close(&voting);
 }
 
+/* Nodes 1 and 3 have purged the expired document, so they decline the TTL change of node 2, whose clock is behind. */
+static void a_declined_write_is_fetched_before_the_next_regular_poll(void **state)
+{
+    voting_t voting = {0};
+    const cake_write_options_t all = {.size = sizeof all, .level = CAKE_ALL};
+    const cake_key_t key = cake_key_str("key");
+    open_with_voters(&voting, "123");
+    cake__host_jump_clock(host_of(&voting, 2), -30000);
+    pass_ms(&voting, 15000);
+    assert_int_equal(put_text(&voting.cluster, 1, "key", "value", CAKE_ALL), 0);
+    assert_int_equal(cake_store_expire(store_at(&voting, 1), "ks", key, 1000, &all, NULL), 0);
+    pass_ms(&voting, 20000);
+    const uint64_t began_ns = cake__world_now_ns(voting.cluster.world);
+    assert_int_equal(cake_store_expire(store_at(&voting, 2), "ks", key, 0, &all, NULL), 0);
+    assert_in_range(cake__world_now_ns(voting.cluster.world) - began_ns, 0, 300 * CAKE_NS_PER_MS);
+    assert_text(&voting.cluster, 1, "key", "value");
+    voting_close(&voting);
+}
+
 /* ---- Slow and broken connections ---- */
 
 static void requests_need_one_round_trip_while_earlier_messages_are_in_flight(void **state)
@@ -278,6 +297,7 @@ int main(void)
         cmocka_unit_test(a_local_write_waits_for_a_forwarded_write_to_its_key),
         cmocka_unit_test(a_forwarded_write_waits_for_the_disk_of_a_former_replica),
         cmocka_unit_test(a_write_passes_an_earlier_one_whose_voter_has_failed),
+        cmocka_unit_test(a_declined_write_is_fetched_before_the_next_regular_poll),
         cmocka_unit_test(requests_need_one_round_trip_while_earlier_messages_are_in_flight),
         cmocka_unit_test(idle_connections_that_have_broken_silently_are_replaced),
         cmocka_unit_test(a_reply_is_repeated_on_a_new_connection),

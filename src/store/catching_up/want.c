@@ -269,6 +269,8 @@ int cake__want(cake__held_t *keyspace, uint16_t node_id, const cake__context_t *
 /* A new want is empty, so it ends without a session unless a pulse follows. Without memory, the write arrives late. */
 void cake__want_declined(cake__held_t *keyspace, uint16_t node_id)
 {
+    if (keyspace->replica_set->on_declined != NULL)
+        keyspace->replica_set->on_declined(keyspace, node_id);
     if (keyspace->is_unlisted || !cake__orswot_is_joined(keyspace->set))
         return;
     cake__want_t *want = find_want(keyspace, node_id);

@@ -244,9 +244,12 @@ static void free_flight(flight_t *flight)
 }
 
 /* The peer will fetch the write in a session when it sees the write in this node's context (cake__want_declined). */
-static void note_declined(cake__write_call_t *write)
+static void note_declined(cake__write_call_t *write, uint16_t node_id)
 {
-    if (write->task.keyspace->is_unlisted)
+    cake__held_t *keyspace = write->task.keyspace;
+    if (keyspace->replica_set->on_declined != NULL)
+        keyspace->replica_set->on_declined(keyspace, node_id);
+    if (keyspace->is_unlisted)
         return;
     write->was_declined = true;
     if (write->phase == CAKE__WRITE_WAITING)
@@ -265,7 +268,7 @@ static void settle(flight_t *flight, const uint8_t *bitmap, bool is_reached)
         if (is_acked && flight->peer != NULL && flight->store->witness != NULL)
             flight->store->witness->on_delivered(flight->store->witness->arg, flight->peer, flight->units[i]);
         if (write != NULL && bitmap != NULL && !is_acked)
-            note_declined(write);
+            note_declined(write, flight->node_id);
         if (write != NULL && is_acked)
             cake__write_acked(write, flight->node_id);
         else if (write != NULL)

@@ -192,6 +192,11 @@ bool cake__shard_has_earlier_writes(cake__store_shard_t *shard)
 
 /* ---- Replies ----------------------------------------------------------------------------------------------------- */
 
+static bool follows_declined(const cake__store_shard_t *shard, unsigned position)
+{
+    return cake__now_ns(shard->store->env) < shard->progress[position].declined_ns;
+}
+
 /* A first copy comes from a voter if one is up, because a former replica may be far behind. */
 static int want_context(cake__store_shard_t *shard, unsigned position, const cake__context_t *context)
 {
@@ -206,6 +211,8 @@ static int want_context(cake__store_shard_t *shard, unsigned position, const cak
     }
     if (cake__context_covers(cake__keyspace_context(shard->held), context))
         return 0;
+    if (follows_declined(shard, position))
+        return cake__want(shard->held, member->node_id, context, 0, CAKE__WANT_URGENT);
     const uint64_t delay_ms = shard->layout.phase == CAKE__SHARD_STABLE ? CAKE__WANT_DELAY_MS : MOVE_DELAY_MS;
     return cake__want(shard->held, member->node_id, context, delay_ms, CAKE__WANT_TOLD);
 }
@@ -385,7 +392,8 @@ static bool is_due(const cake__store_shard_t *shard, const cake__peer_t *peer, b
         return false;
     const bool is_leaving = !cake__shard_receives(shard) && cake__shard_has_copy(shard);
     const bool is_new = !shard->progress[__builtin_ctz(member)].has_reported;
-    return polls_all || shard->layout.phase != CAKE__SHARD_STABLE || is_leaving || is_new;
+    return polls_all || shard->layout.phase != CAKE__SHARD_STABLE || is_leaving || is_new ||
+           follows_declined(shard, (unsigned)__builtin_ctz(member));
 }
 
 static void put_entry(cake__buf_t *out, poll_t *poll, size_t number)
@@ -513,6 +521,16 @@ void cake__polls_hasten(cake_store_t *store)
     {
         CAKE_CONTAINER_OF(link, cake__peer_t, link)->sharding.poll_all_ns = 0;
     }
+}
+
+void cake__polls_follow_declined(cake__held_t *keyspace, uint16_t node_id)
+{
+    cake__store_shard_t *shard = keyspace->shard;
+    cake__peer_t *peer = cake__peer_find(shard->store, node_id);
+    if (peer == NULL || cake__layout_find(&shard->layout, node_id) == 0)
+        return;
+    shard->progress[position_of(shard, peer)].declined_ns = cake__deadline_ns(shard->store->env, POLL_ALL_MS);
+    peer->sharding.reported_changes = UINT64_MAX; /* The next tick looks for due shards. */
 }
 
 static void answer_entry(cake_store_t *store, uint64_t version, cake__reader_t *reader, cake__buf_t *out)

@@ -217,6 +217,7 @@ const cake__replica_set_t cake__shard_members = {
     .awaits = is_member,
     .sends_to = sends_to,
     .catch_up = catch_up,
+    .on_declined = cake__polls_follow_declined,
     .write = &write_quorum,
     .read = &read_quorum,
 };

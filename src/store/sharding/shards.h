@@ -35,6 +35,7 @@ typedef struct cake__member_progress {
     uint64_t whole_due_ns;   /* From this time on, a poll may ask for a context with many gaps as a whole. */
     uint64_t subset_ns;      /* At this time, the member reported a part of its context, all of which is here. */
     uint64_t behind_ns;      /* Until this time, requests avoid the member, because it has said that it is behind. */
+    uint64_t declined_ns;    /* Until this time, polls and sessions are urgent, because a write has been declined. */
     bool has_reported;
     bool has_writes; /* The member can be the source of a session, and its context is not empty. */
     bool is_joined;  /* The member accepts single writes (rule 7). */
