@@ -4,11 +4,13 @@
 
 #include <stdio.h>
 
+#include "store/replicas/majority.h"
 #include "store/replicas/peers.h"
 #include "store/replicas/registry.h"
 #include "store/store.h"
 
-#define VERSION_META "version/"
+#define VERSION_META    "version/"
+#define VERSION_WAIT_MS 3000u /* Gossip or another replica (whereabouts.c) reports a version within this time. */
 
 /* ---- asking -------------------------------------------------------------------------------------------------------*/
 
@@ -20,8 +22,9 @@ static const cake__peer_t *find_lacking(const cake_store_t *store, cake__feature
     {
         const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
         bool counts = cake__peer_counts(peer) && (peer->is_replica || peer->has_store);
-        bool is_joining = cake__peer_awaits_version(peer) && cake__peer_is_there(peer);
         bool is_unknown = peer->version.text[0] == '\0';
+        bool is_joining = (cake__peer_awaits_version(peer) && cake__peer_is_there(peer)) ||
+                          (is_unknown && cake__now_ns(store->env) < peer->version_due_ns);
         if (counts && !is_joining && !(must_be_known && is_unknown) && !cake__peer_understands(peer, feature))
             return peer;
     }
@@ -79,6 +82,13 @@ void cake__peer_hailed(cake__peer_t *peer, bool tells_version)
         set_version(peer, &CAKE__VERSION_RELEASED);
     else if (!cake__version_understands(&peer->version, CAKE__FEATURE_TELLS))
         set_version(peer, &(cake__version_t){.features = UINT64_C(1) << CAKE__FEATURE_TELLS});
+}
+
+/* This node has used all features until it heard of the replica, so the wait only prolongs that state. */
+void cake__peer_expect_version(cake__peer_t *peer, uint32_t length)
+{
+    if (peer->store->is_joined && peer->length == 0 && length >= CAKE__DISK_STEP)
+        peer->version_due_ns = cake__deadline_ns(peer->store->env, VERSION_WAIT_MS);
 }
 
 bool cake__peer_lacks_version(const cake__peer_t *peer)

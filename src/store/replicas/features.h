@@ -23,6 +23,8 @@ bool cake__replicas_lack(const cake_store_t *store, cake__feature_t feature, cha
 /* ---- for peers.c and registry.c ---- */
 void cake__peer_see_version(cake__peer_t *peer);                /* membership has news of it */
 void cake__peer_hailed(cake__peer_t *peer, bool tells_version); /* it has sent a message of the store */
+/* Another node has reported a replica with this causal length. That report can arrive before any news of its version. */
+void cake__peer_expect_version(cake__peer_t *peer, uint32_t length);
 
 /* ---- for whereabouts.c: of a replica that is away ---- */
 bool cake__peer_lacks_version(const cake__peer_t *peer);               /* NULL: no */

@@ -1,6 +1,9 @@
 /* What takes all replicas is used only once all of them understand it, and is named with the one that does not. */
 #include "store/cluster_test.h"
 #include "store/replicas/features.h"
+#include "store/replicas/majority.h"
+#include "store/replicas/peers.h"
+#include "store/replicas/registry.h"
 #include "store/store.h"
 #include "store/wire/wire.h"
 
@@ -68,6 +71,38 @@ static void who_joins_or_restarts_interrupts_nobody(void **state)
         cake__world_run_for(cluster.world, SECOND_NS / 100);
         assert_true(understand(&cluster, 1));
     }
+    cluster_close(&cluster);
+}
+
+typedef struct {
+    cake_store_t *store;
+    cake_slice_t entries;
+} registry_message_t;
+
+static int take_registry(void *arg)
+{
+    const registry_message_t *message = arg;
+    return cake__registry_take(message->store, 2, message->entries);
+}
+
+/* Node 1 hears of the new replica only from the registry of node 2. */
+static void a_new_replica_interrupts_no_node_that_has_not_met_it(void **state)
+{
+    (void)state;
+    cluster_t cluster = {0};
+    cake__buf_t entries = {.alloc = &cake__libc_alloc};
+    cluster_open(&cluster, 2, 307, NULL);
+    cake__put_varint(&entries, 1);
+    cake__put_u16(&entries, 3);
+    cake__put_varint(&entries, CAKE__DISK_STEP + 1);
+    cake__put_u64(&entries, cake__wall_ms(cluster.members[1].store->env));
+    cake__put_string(&entries, cake__slice_str(""));
+    registry_message_t message = {cluster.members[1].store, cake__buf_slice(&entries)};
+    assert_int_equal(cake__store_run(message.store, take_registry, &message), 0);
+    assert_true(cake__peer_find(message.store, 3)->is_replica && understand(&cluster, 1));
+    cake__world_run_for(cluster.world, 4 * SECOND_NS);
+    assert_lacking(&cluster, 1, "node 3 (version unknown) does not support versions: upgrade that node");
+    cake__buf_free(&entries);
     cluster_close(&cluster);
 }
 
@@ -168,6 +203,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(the_last_released_replica_decides),
         cmocka_unit_test(who_joins_or_restarts_interrupts_nobody),
+        cmocka_unit_test(a_new_replica_interrupts_no_node_that_has_not_met_it),
         cmocka_unit_test(a_replica_that_is_away_counts_as_what_it_was),
         cmocka_unit_test(so_it_does_for_a_node_that_has_never_met_it),
         cmocka_unit_test(a_version_that_an_older_node_left_behind_does_not_count),

@@ -27,6 +27,7 @@ struct cake__peer {
     bool is_degraded;
     bool holds_up_garbage;    /* The peer is down, and too much garbage has been waiting for it (settled.h). */
     cake__version_t version;  /* that it last told; zeroes: unknown (features.h) */
+    uint64_t version_due_ns;  /* Until this time, the unknown version of a new replica turns no feature off. */
     bool has_store;           /* it has said so in its present run */
     bool is_replica;          /* is joining or has joined; counts until it is forgotten */
     uint32_t length;          /* of its id in the registry: odd while it is a replica (registry.c) */

@@ -481,6 +481,7 @@ static int merge(cake_store_t *store, const sender_t *sender, const entry_t *ent
         peer->is_placed = entry->data_center.len > 0;
         cake__peer_heard_before(peer, entry->heard_wall_ms);
     }
+    cake__peer_expect_version(peer, entry->length);
     (void)set_length(peer, entry->length);
     return 0;
 }
