@@ -55,7 +55,8 @@ static bool is_explained(const cake__wish_t *wish, const cake__trial_node_t *nod
     switch (err) {
     case CAKE_EUNCERTAIN:
         return !cake__is_reading(wish) &&
-               (cake__waive(trial, "error-on-late-retry", is_late_retry(wish)) || cake__excuse_unavailable(&needs));
+               (cake__waive(trial, "error-on-late-retry", is_late_retry(wish)) || cake__excuse_unavailable(&needs) ||
+                (wish->try_count > 1 && cake__excuse_error(&needs, CAKE__BY_CLOCK))); /* The ID may seem old. */
     case CAKE_ENOTENOUGHNODES:
         return cake__waive(trial, "error-on-short-wait", is_wait_too_short(wish)) || cake__excuse_unavailable(&needs);
     case CAKE_ECLOSED:
