@@ -18,9 +18,25 @@ static unsigned count_home_buckets(const cake__sharding_t *sharding, uint32_t db
     return count;
 }
 
+/* Returns whether the nodes know of a move to the successor that the rescued shard has forgotten. */
+static bool has_forgotten_move(const cake__shard_t *rescued, const cake__shard_t *successor)
+{
+    const cake__bucket_maps_t *known = &rescued->consistent->sharding.maps, *own = &cake__shard_state_of(rescued)->maps;
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
+        for (unsigned bucket = 0; known->dbs[db] != NULL && bucket < CAKE__BUCKETS; bucket++) {
+            if (known->dbs[db]->owners[bucket] == successor->number &&
+                cake__bucket_owner(own, db, bucket) == rescued->number &&
+                known->dbs[db]->epochs[bucket] > cake__bucket_epoch(own, db, bucket))
+                return true;
+        }
+    }
+    return false;
+}
+
 /* A bucket may have moved after the nodes last stored their records, and only its new owner knows that. The group
  * therefore waits for the claims of all surviving shards. A rescued shard does not wait long for a shard without a
- * majority, which serves nobody. The home group does not wait if it keeps no bucket of a sharded database. */
+ * majority, unless that shard is known to have one of its buckets: the rescued shard would later delete the writes that
+ * it has acknowledged for that bucket. The home group does not wait if it keeps no bucket of a sharded database. */
 static bool has_all_claims(const cake__shard_t *unsettled, uint64_t now_ns)
 {
     const cake__sharding_t *sharding = &unsettled->consistent->sharding;
@@ -34,7 +50,7 @@ static bool has_all_claims(const cake__shard_t *unsettled, uint64_t now_ns)
         if (!cake__shard_has_replica(shard) || cake__shard_is_outside(shard) ||
             shard->holdings.claimed_ns >= noticed_ns)
             continue;
-        has_all &= !has_leader && !is_patient;
+        has_all &= !has_leader && !is_patient && !has_forgotten_move(unsettled, shard);
         cake__shard_survey(shard, NULL);
     }
     return has_all || (unsettled->number == CAKE__HOME && dbs != 0 && count_home_buckets(sharding, dbs) == 0);

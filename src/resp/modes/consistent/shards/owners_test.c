@@ -428,6 +428,39 @@ static void learn_order(void *arg)
     cake__shards_learn_maps(order->consistent, cake__buf_slice(&order->data));
 }
 
+/* The nodes know of the move, but the target has no majority, and so cannot confirm that it has the keys. */
+static void a_rescued_source_waits_for_a_target_without_a_majority(void **state)
+{
+    disaster_t disaster;
+    open_disaster(&disaster);
+    const uint16_t source = disaster.owners[0], target = find_neighbor(&disaster, source, 2);
+    const int id = first_of(disaster.holders[source] & disaster.holders[target]);
+    const unsigned only_target = disaster.holders[target] & ~disaster.holders[source];
+    for (int other = 1; other <= NODES; other++)
+        run_on(&disaster, other, stop_ticks, consistent_on(&disaster, other));
+    order_t order = hand_out(&disaster, source, target, target, 1);
+    give_order(&disaster, hand_out(&disaster, source, target, target, 1));
+    wait_ms(&disaster.site.test, 1000);
+    lose_nodes(&disaster, (disaster.holders[source] | only_target) & ~(1u << id), true);
+    order.consistent = consistent_on(&disaster, id);
+    run_on(&disaster, id, learn_order, &order);
+    cake__buf_free(&order.data);
+    probe_t probe = {cake__shards_find(order.consistent, source)};
+    assert_int_equal(cake_group_rescue(probe.shard->executor.group), 0);
+    for (int round = 0; probe.refusal != CAKE__REFUSED_MOVED; round++) {
+        assert_in_range(round, 0, 60);
+        if (round == 10)
+            start_nodes(&disaster, only_target);
+        probe.is_done = false;
+        run_on(&disaster, id, send_probe, &probe);
+        do
+            wait_ms(&disaster.site.test, 1000);
+        while (!probe.is_done);
+        assert_int_not_equal(probe.refusal, CAKE__ACCEPTED);
+    }
+    test_close(&disaster.site.test);
+}
+
 /* The survivors know of a move to the lost home group, which the rescue of its source undoes. */
 static void a_new_home_group_leaves_buckets_to_a_source_that_has_kept_them(void **state)
 {
@@ -535,6 +568,7 @@ int main(void)
         cmocka_unit_test(the_listing_covers_buckets_that_have_just_moved_to_a_lost_shard),
         cmocka_unit_test(a_rescued_source_serves_no_bucket_that_has_moved_on),
         cmocka_unit_test(a_new_home_group_waits_for_every_surviving_shard),
+        cmocka_unit_test(a_rescued_source_waits_for_a_target_without_a_majority),
         cmocka_unit_test(a_new_home_group_leaves_buckets_to_a_source_that_has_kept_them),
         cmocka_unit_test(a_shard_that_waits_for_a_silent_node_is_a_finding),
         cmocka_unit_test(the_listing_names_the_transactions_that_wait_for_a_lost_shard),
