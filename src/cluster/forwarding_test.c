@@ -192,6 +192,37 @@ static void a_write_passes_an_earlier_one_whose_voter_has_failed(void **state)
     voting_close(&voting);
 }
 
+static void start_expire(voting_t *voting, int *err)
+{
+    *err = PENDING;
+    assert_int_equal(
+        cake_store_expire_async(store_at(voting, ORIGIN), "ks", cake_key_str("key"), 5000, NULL, note_error, err), 0);
+}
+
+/* The first write is in flight, so the second one has to wait for its turn. */
+static void a_ttl_change_keeps_its_place_among_the_writes(void **state)
+{
+    for (int is_last = 0; is_last <= 1; is_last++) {
+        voting_t voting = {0};
+        int errs[4] = {0};
+        cake_doc_t *doc = NULL;
+        open_with_voters(&voting, "1");
+        slow_down(&voting, 50);
+        start_put(&voting, "key", "first", &errs[0]);
+        pass_ms(&voting, 10);
+        start_put(&voting, "key", "second", &errs[1]);
+        start_expire(&voting, &errs[2]);
+        if (!is_last)
+            start_put(&voting, "key", "third", &errs[3]);
+        pass_ms(&voting, 10000);
+        assert_true(errs[0] == 0 && errs[1] == 0 && errs[2] == 0 && errs[3] == 0);
+        assert_int_equal(cake_store_get(store_at(&voting, 1), "ks", cake_key_str("key"), &doc),
+                         is_last ? CAKE_ENOTFOUND : 0);
+        cake_doc_free(doc);
+        voting_close(&voting);
+    }
+}
+
 /* Nodes 1 and 3 have purged the expired document, so they decline the TTL change of node 2, whose clock is behind. */
 static void a_declined_write_is_fetched_before_the_next_regular_poll(void **state)
 {
@@ -297,6 +328,7 @@ int main(void)
         cmocka_unit_test(a_local_write_waits_for_a_forwarded_write_to_its_key),
         cmocka_unit_test(a_forwarded_write_waits_for_the_disk_of_a_former_replica),
         cmocka_unit_test(a_write_passes_an_earlier_one_whose_voter_has_failed),
+        cmocka_unit_test(a_ttl_change_keeps_its_place_among_the_writes),
         cmocka_unit_test(a_declined_write_is_fetched_before_the_next_regular_poll),
         cmocka_unit_test(requests_need_one_round_trip_while_earlier_messages_are_in_flight),
         cmocka_unit_test(idle_connections_that_have_broken_silently_are_replaced),

@@ -27,7 +27,7 @@ typedef struct cake__peer_sharding {
     cake__list_t requests; /* These requests wait for the next message to the peer. */
     cake__list_t replies;
     uint64_t message_count; /* This many messages have been sent. */
-    uint64_t refusals;      /* This node has refused so many requests of the peer. */
+    uint64_t refusals;      /* This node has refused this many requests of the peer. */
     unsigned messages_in_flight;
     uint64_t next_message_ns; /* While a message is in flight, the next one waits until this time. */
     uint64_t failed_ns;       /* Requests avoid the peer until it has been heard after this time. */

@@ -62,7 +62,7 @@ typedef struct cake__replica_set {
     bool (*sends_to)(const cake__held_t *keyspace, const cake__peer_t *peer);
     /* Returns whether this node has every write that the peer had at this time. The function may ask the peer. */
     bool (*catch_up)(cake__held_t *keyspace, cake__peer_t *peer, uint64_t since_ns);
-    /* Exchanges contexts with the peer promptly, because one of both nodes has declined a write of the other. The
+    /* Exchanges contexts with the peer promptly, because one of the two nodes has declined a write of the other. The
      * function is NULL if pulses carry the contexts (cake__want_declined). */
     void (*on_declined)(cake__held_t *keyspace, uint16_t node_id);
     const cake__write_quorum_t *write;

@@ -84,7 +84,7 @@ void cake__peer_hailed(cake__peer_t *peer, bool tells_version)
         set_version(peer, &(cake__version_t){.features = UINT64_C(1) << CAKE__FEATURE_TELLS});
 }
 
-/* This node has used all features until it heard of the replica, so the wait only prolongs that state. */
+/* Until this report, the node has used its features without regard to the replica. It continues to do so briefly. */
 void cake__peer_expect_version(cake__peer_t *peer, uint32_t length)
 {
     if (peer->store->is_joined && peer->length == 0 && length >= CAKE__DISK_STEP)

@@ -242,7 +242,7 @@ static void listen_for_survivors(cake_store_t *store)
 
 /* The wait for a settled replica begins when this node first finds an unsettled one, however late that is. The first
  * node of a cluster is unsettled for a moment, and a node that did not wait for it would get no base. A node that has
- * restarted while it was joining does not wait, because it is already a replica, and the others may need it to settle. */
+ * restarted while it was joining does not wait, because the other replicas may already need it to settle. */
 static bool has_patience(cake_store_t *store)
 {
     cake__joining_t *joining = store->joining;

@@ -59,15 +59,20 @@ static void withdraw(request_t *request)
     request->shard->store->env->ops->timer_cancel(request->shard->store->env, &request->timer);
 }
 
+static size_t size_of(const cake__forward_request_t *spec)
+{
+    return sizeof(request_t) + spec->slot_count * sizeof(ticket_t) + spec->body.len;
+}
+
 static void finish(request_t *request, const cake__forward_outcome_t *result)
 {
     cake_store_t *store = request->shard->store;
-    CAKE_ASSERT(forwarding_of(store)->origin_bytes >= sizeof *request + request->spec.body.len);
+    CAKE_ASSERT(forwarding_of(store)->origin_bytes >= size_of(&request->spec));
     withdraw(request);
     release_id(request);
     cake__tickets_return(request, result->err == 0 || result->err == CAKE_EUNCERTAIN || request->has_met_full_disk);
     cake__list_remove(&request->link);
-    forwarding_of(store)->origin_bytes -= sizeof *request + request->spec.body.len;
+    forwarding_of(store)->origin_bytes -= size_of(&request->spec);
     cake__forward_outcome_t outcome = *result;
     outcome.has_met_full_disk = request->has_met_full_disk;
     request->done(&outcome, request->arg);
@@ -349,7 +354,7 @@ static void pause_request(request_t *request)
     arm_timer(request, cake__min_u64(UINT64_C(1) << cake__min_u64(request->pauses++, 8), PAUSE_MAX_MS));
 }
 
-/* Returns false if the write has to wait for earlier writes. They wake it, and its timer notices a failed voter. */
+/* Returns false if the write has to wait until an earlier write wakes it. The timer then checks for a failed voter. */
 static bool take_turn(request_t *request, bool is_sending)
 {
     if (cake__tickets_have_turn(request, is_sending))
@@ -375,7 +380,7 @@ static bool reject(request_t *request)
         fail_with_refusal(request);
     else if (request->is_overtaken)
         fail(request, CAKE_EBUSY,
-             cake__shard_say(shard, text, "a replica has refused the write, but has accepted a later one"));
+             cake__shard_say(shard, text, "the write has not run, and a later write to its hash slot has passed it"));
     else
         return false;
     return true;
@@ -474,7 +479,7 @@ int cake__shard_forward(cake__store_shard_t *shard, const cake__forward_request_
 {
     cake_store_t *store = shard->store;
     cake__forwarding_t *forwarding = forwarding_of(store);
-    const size_t size = sizeof(request_t) + spec->body.len;
+    const size_t size = size_of(spec);
     if (store->state != CAKE__STORE_RUNNING)
         return CAKE_ECLOSED;
     if (spec->body.len > CAKE__FORWARD_BYTES_MAX)
@@ -482,7 +487,7 @@ int cake__shard_forward(cake__store_shard_t *shard, const cake__forward_request_
     if (forwarding->origin_bytes > 0 && forwarding->origin_bytes + size > store->options.pending_bytes)
         return CAKE_EBUSY;
     CAKE_ASSERT(spec->slot_count == 0 || !spec->is_repeatable);
-    request_t *request = cake__malloc(store->alloc, size + spec->slot_count * sizeof(ticket_t));
+    request_t *request = cake__malloc(store->alloc, size);
     if (request == NULL)
         return CAKE_ENOMEM;
     *request = (request_t){.shard = shard, .spec = *spec, .done = done, .arg = arg};

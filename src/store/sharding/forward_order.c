@@ -1,7 +1,8 @@
 /* forward_order.c keeps the order of the writes that this node forwards to one key.
  *
  * The voter assigns the timestamps, so a write that arrives late wins. A write therefore leaves only if each earlier
- * write of its slots has finished, has been started by the same voter, or is ahead of it in the same message.
+ * write of its slots has finished, has been started by the same voter, or is ahead of it in the same message. A voter
+ * starts a TTL change or a write of a data type only in a later turn, so a write of another kind waits for its reply.
  *
  * A voter nearly always accepts or refuses consecutive writes together, and the origin then repeats them in their
  * order. If the voter refuses a write and runs a later one, the earlier write is *overtaken*. That write fails with its
@@ -11,8 +12,6 @@
  * advances the clock to the limit of the earlier write's timestamps, and so wins even if the earlier write runs. */
 #include "store/sharding/forward_private.h"
 #include "store/writing/write.h"
-
-#define LEAP_MAX_MS 3000u /* The clock advances by at most this much, as it does after a restart. */
 
 static cake__map_t *last_tickets(const cake__store_shard_t *shard)
 {
@@ -45,11 +44,16 @@ bool cake__tickets_draw(request_t *request)
     return true;
 }
 
+static bool starts_late(const request_t *request)
+{
+    return request->spec.kind != CAKE__FORWARD_WRITE;
+}
+
 /* This node starts its own writes immediately, so they need no common message. */
 static bool may_follow(const request_t *request, const request_t *earlier, bool is_sending)
 {
     const cake__peer_t *peer = request->peer;
-    if (earlier->peer != peer)
+    if (earlier->peer != peer || (starts_late(earlier) && earlier->spec.kind != request->spec.kind))
         return false;
     if (peer == NULL || earlier->is_started)
         return earlier->is_sent;
@@ -65,8 +69,8 @@ bool cake__tickets_have_turn(const request_t *request, bool is_sending)
     return true;
 }
 
-/* A write that queues behind another one relies on the search of that write. No write that has never been sent precedes
- * a sent one, so the search stops there. */
+/* Only the first unsent write of a slot searches for a later write that is in flight, because the writes in between
+ * wait for that first write. The search stops at a write that has never been sent, as no sent write can follow it. */
 bool cake__tickets_are_followed(const request_t *request)
 {
     for (const ticket_t *ticket = request->tickets; ticket < request->tickets + request->ticket_count; ticket++) {
@@ -117,12 +121,19 @@ void cake__tickets_return(request_t *request, bool may_have_run)
     request->ticket_count = 0;
 }
 
+/* The clock advances by at most as much as it does after a restart. */
+static cake_hlc_t furthest_leap(const cake_store_t *store)
+{
+    const uint64_t leap_ms = cake__min_u64(store->node->clock.max_drift_ms / 2, CAKE_CLOCK_RESERVE_MS);
+    return cake_hlc_from_parts(cake__wall_ms(store->env) + leap_ms, 0);
+}
+
 static bool may_pass(const request_t *earlier)
 {
     const cake__peer_t *peer = earlier->peer;
     return earlier->is_sent && peer != NULL &&
            (earlier->is_in_doubt || is_unwell(peer) || !cake__peer_is_there(peer)) &&
-           earlier->stamp_limit <= cake_hlc_from_parts(cake__wall_ms(peer->store->env) + LEAP_MAX_MS, 0);
+           earlier->stamp_limit <= furthest_leap(peer->store);
 }
 
 bool cake__tickets_pass_failed(request_t *request)
@@ -142,7 +153,7 @@ bool cake__tickets_pass_failed(request_t *request)
 bool cake__shard_admit_write(cake__store_shard_t *shard, unsigned slot)
 {
     ticket_t *last = cake__map_get_u64(last_tickets(shard), key_of(shard, slot));
-    if (last != NULL && (last->request->peer != NULL || !last->request->is_sent))
+    if (last != NULL && (last->request->peer != NULL || !last->request->is_sent || starts_late(last->request)))
         return false;
     overtake(last);
     shard->may_have_staged = true;

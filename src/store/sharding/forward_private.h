@@ -114,6 +114,7 @@ bool cake__tickets_pass_failed(request_t *request);
 /* Makes the next write of each slot due, if that write is pausing. */
 void cake__tickets_wake_next(const request_t *request);
 
+/* Gives up the place of the write. If the write may have run, the earlier writes of its slots are overtaken. */
 void cake__tickets_return(request_t *request, bool may_have_run);
 
 /* Returns whether the shard has left this node, although writes of this node still wait for their timestamps here. */

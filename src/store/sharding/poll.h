@@ -10,7 +10,7 @@ void cake__polls_start(cake_store_t *store);
 void cake__polls_hasten(cake_store_t *store); /* The next polls cover all shards. */
 
 /* One node has declined a write of the other, which only a session can bring. Both nodes poll each other at every tick
- * for a while: the polls of the receiver start the session, and those of the writer find the acknowledgment. */
+ * for a second: the polls of the receiver start the session, and those of the writer find the acknowledgment. */
 void cake__polls_follow_declined(cake__held_t *keyspace, uint16_t node_id);
 
 void cake__polls_forget(cake__peer_t *peer);

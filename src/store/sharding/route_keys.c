@@ -111,11 +111,14 @@ static void send_part(entry_t *first, const entry_t *end)
     cake__put_varint(&out, (uint64_t)(end - first));
     for (const entry_t *entry = first; entry < end; entry++)
         cake__put_string(&out, entry->key);
+    const uint16_t slot = (uint16_t)cake__record_slot(first->key);
     const cake__forward_request_t request = {.kind = keyed->call.kind,
                                              .body = cake__buf_slice(&out),
                                              .timeout_ms = keyed->call.timeout_ms,
                                              .is_repeatable = keyed->call.kind != CAKE__FORWARD_EXPIRE,
-                                             .is_local_quorum = keyed->call.level == CAKE_LOCAL_QUORUM};
+                                             .is_local_quorum = keyed->call.level == CAKE_LOCAL_QUORUM,
+                                             .slots = &slot,
+                                             .slot_count = keyed->call.kind == CAKE__FORWARD_EXPIRE};
     const int err = out.err != 0 ? out.err : cake__shard_forward(shard, &request, on_part_done, first);
     keyed->pending += err == 0;
     if (err != 0)

@@ -119,6 +119,17 @@ static void put_edit(cake__buf_t *out, const cake_edit_t *edit)
     cake__put_string(out, cake__slice(edit->value, edit->len));
 }
 
+static void list_slots(const cake__call_t *call, const uint64_t *entries, uint64_t count, cake__buf_t *out)
+{
+    const cake_edit_t *edits = call->context;
+    for (size_t i = 0; i < (entries != NULL ? count : 1); i++) {
+        const uint16_t slot =
+            (uint16_t)(entries != NULL ? cake__record_slot(cake_key_slice(&edits[(uint32_t)entries[i]].key))
+                                       : cake__slot_of(call->key));
+        cake__put_bytes(out, &slot, sizeof slot);
+    }
+}
+
 /* If `entries` is set, the part has only these edits. The low half of an entry is the position of an edit. */
 static void send_part(parts_t *parts, cake__store_shard_t *shard, const uint64_t *entries, uint64_t number)
 {
@@ -136,6 +147,9 @@ static void send_part(parts_t *parts, cake__store_shard_t *shard, const uint64_t
         put_edit(&out, &edits[entries == NULL ? i : (uint32_t)entries[i]]);
     if (parts->operation->form == FORM_QUERY)
         cake__put_bytes(&out, call->context, (size_t)number);
+    cake__buf_t slots = {.alloc = out.alloc};
+    if (parts->operation->writes)
+        list_slots(call, entries, number, &slots);
     const cake__forward_request_t request = {
         .kind = CAKE__FORWARD_TYPES,
         .body = cake__buf_slice(&out),
@@ -143,12 +157,17 @@ static void send_part(parts_t *parts, cake__store_shard_t *shard, const uint64_t
         .is_repeatable = !parts->operation->writes,
         .patience_ms = call->uses_directory ? call->types->store->options.timeout_ms / 2 + 1 : 0,
         .is_local_quorum = call->options.level == CAKE_LOCAL_QUORUM,
-        .read_level = parts->operation->writes ? CAKE_NONE : call->types->read_level};
-    const int err = out.err != 0 ? out.err : cake__shard_forward(shard, &request, on_part_done, parts);
+        .read_level = parts->operation->writes ? CAKE_NONE : call->types->read_level,
+        .slots = (const uint16_t *)slots.data,
+        .slot_count = slots.len / sizeof(uint16_t)};
+    const int err = out.err != 0     ? out.err
+                    : slots.err != 0 ? slots.err
+                                     : cake__shard_forward(shard, &request, on_part_done, parts);
     if (err != 0) /* An earlier part may still be written. */
         note_result(parts, &(cake_result_t){.err = parts->pending > 1 ? CAKE_EUNCERTAIN : err});
     parts->pending += err == 0;
     cake__buf_free(&out);
+    cake__buf_free(&slots);
 }
 
 static int compare_entries(const void *left, const void *right)
