@@ -407,7 +407,7 @@ CAKE_API int cake_groups_backup(cake_groups_t *groups, const char *dir);
  * - CAKE_ENOTFOUND: This node has no replica of the group, or the group has been deleted.
  * - CAKE_ECONFLICT: The group has a leader, or a majority of its voters is reachable.
  * - CAKE_ECORRUPT: The snapshot of this replica is damaged.
- * - CAKE_EBUSY: The node has just started, or is still writing to the replica. Try again in a few seconds. */
+ * - CAKE_EBUSY: The node has just started, or is still writing or repairing the replica. Try again soon. */
 CAKE_API int cake_group_rescue(cake_group_t *group);
 
 /* ---- Operating groups from any node ------------------------------------------------------------------------------ */

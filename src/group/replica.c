@@ -111,6 +111,7 @@ static void free_replica(cake__group_replica_t *replica)
     }
     drop_leader_state(replica);
     cake__replica_drop_early_chunks(replica);
+    cake__salvage_free(replica);
     cake__raft_free(&replica->raft);
     cake__free(groups->alloc, replica);
     groups->pending--;
@@ -329,6 +330,8 @@ static void seek_leader(cake__group_replica_t *replica)
             return;
         if (replica->election_count++ > 0) /* The group may have removed this member. */
             cake__group_locate(replica->group, NULL);
+        if (replica->election_count > 1 && (!cake__replica_is_active(replica) || replica->reports.count > 0))
+            cake__salvage_start(replica);
         if (replica->election_count % RECHECK_ELECTIONS == 0)
             cake__group_recheck(replica->group);
         if (cake__replica_is_active(replica))
@@ -453,6 +456,7 @@ void cake__replica_advance(cake__group_replica_t *replica)
     if (replica->speculation != NULL && cake__replica_leads(replica))
         cake__replica_execute(replica);
     cake__log_cache_advance(replica);
+    cake__salvage_advance(replica);
     if (cake__replica_leads(replica))
         lead(replica, reachable);
     else if (raft->leader == 0)

@@ -14,6 +14,7 @@
 #include "group/machine.h"
 #include "group/peers.h"
 #include "group/log/log_cache.h"
+#include "group/log/salvage.h"
 #include "group/log/wal.h"
 #include "raft/raft.h"
 
@@ -91,6 +92,7 @@ struct cake__group_replica {
     uint64_t applied;
     uint64_t version; /* The machine had this version at that index. A job may be changing the machine's own member. */
     cake__residency_t residency;
+    cake__log_salvage_t *salvage;           /* This may be NULL. */
     cake__group_speculation_t *speculation; /* This may be NULL. */
     cake__list_t worker_link;
     uint64_t starved_ns; /* A replica that still waits for a worker at this time is unfit. */

@@ -405,7 +405,8 @@ int cake__group_streams_start(cake_groups_t *groups)
     static const cake_rpc_method_t methods[] = {
         {"records", accept_stream, CAKE_RPC_STREAM}, {"inspect", cake__groups_serve_inspect, 0},
         {"owners", cake__groups_serve_owners, 0},    {"export", cake__groups_serve_export, 0},
-        {"count", cake__groups_serve_count, 0},      {"operate", cake__groups_serve_operate, CAKE_RPC_BLOCKING}};
+        {"count", cake__groups_serve_count, 0},      {"operate", cake__groups_serve_operate, CAKE_RPC_BLOCKING},
+        {"salvage", cake__salvage_serve, 0}};
     const cake_rpc_service_t service = {CAKE__GROUPS, methods, CAKE_COUNT_OF(methods), groups, on_service_removed};
     const int err = cake_node_add_service(groups->node, &service);
     groups->peers->has_service = err == 0;

@@ -32,6 +32,15 @@ int cake__raft_replay_entry(cake__raft_t *raft, uint64_t index, uint64_t previou
     return err;
 }
 
+int cake__raft_extend_log(cake__raft_t *raft, const cake__raft_entry_t *entry)
+{
+    CAKE_ASSERT(raft->leader == 0 && !raft->is_storing_chunk);
+    if (entry->term < cake__raft_log_term(&raft->log, raft->log.last))
+        return CAKE_EINVAL;
+    cake__raft_become_follower(raft, cake__max_u64(raft->hard.term, entry->term), 0);
+    return cake__raft_put_entry(raft, raft->log.last + 1, entry);
+}
+
 bool cake__raft_is_hard_state_stable(const cake__raft_t *raft)
 {
     return cake__raft_hard_state_equal(raft->hard, raft->stable);

@@ -196,6 +196,10 @@ void cake__raft_replay_hard_state(cake__raft_t *raft, cake__raft_hard_state_t ha
 int cake__raft_replay_entry(cake__raft_t *raft, uint64_t index, uint64_t previous_term,
                             const cake__raft_entry_t *entry);
 
+/* Appends an entry that has followed the last entry in some leader's log. The member must have no leader. Returns 0,
+ * CAKE_ENOMEM, or CAKE_EINVAL if the term of the entry is too low. */
+int cake__raft_extend_log(cake__raft_t *raft, const cake__raft_entry_t *entry);
+
 /* Processes one event. Returns 0 or one of these errors, after which the member remains usable:
  *
  * - CAKE_EUNAVAILABLE: The event requires a leader.

@@ -12,6 +12,7 @@ from collections.abc import Callable
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
 from processes import Cluster, Node, main, wait_for
 from registers_test import formed
+from support.redis_client import Client
 
 PATHS = ("/kv/books/a?consistency=quorum", "/registers/names/a")
 OLD, NEW = b"the old value" * 4000, b"the new value"
@@ -104,6 +105,34 @@ def test_damaged_lmdb_files(cluster: Cluster) -> None:
         ("lane-000.mdb", lambda data: data[:8192]),
         ("lane-000.mdb", lambda data: b""),
     ])
+
+
+def test_damaged_logs_of_a_database_repair_each_other(cluster: Cluster) -> None:
+    nodes = formed(cluster, 3, "--redis", "127.0.0.1:0", "--redis-db", "0=consistent")
+    for node in nodes:
+        assert node.run("wait", "--safe-to-stop").status == 0
+    client = Client(nodes[0])
+    values = [b"value number %03d" % number for number in range(100)]
+    for number, value in enumerate(values):
+        client("SET", number, value)
+
+    def find_log(node: Node, value: bytes) -> pathlib.Path | None:
+        return next((path for path in (node.dir / "data/wal").iterdir() if value in path.read_bytes()), None)
+
+    wait_for("complete logs", lambda: all(find_log(node, values[-1]) for node in nodes))
+    for node in nodes:
+        node.kill()
+    for node in nodes:
+        for value in values[10 * node.id], values[70 - 10 * node.id]:
+            path = find_log(node, value)
+            data = path.read_bytes()
+            path.write_bytes(flip_bit(data, data.index(value)))
+        node.start(wait=False)
+    for node in nodes:
+        wait_for("the start", lambda node=node: is_serving(node) and node.status()["cluster"]["alive"] == 3)
+    wait_for("the recovery", lambda: b"continues from log entry" in nodes[0].run("recover", "--confirm").out)
+    assert nodes[0].run("wait", "--serving").status == 0
+    assert Client(nodes[0])("MGET", *range(100)) == values
 
 
 if __name__ == "__main__":

@@ -22,12 +22,6 @@ typedef struct {
 } readers_t;
 
 typedef struct {
-    uint64_t number;
-    cake_doc_t *doc;
-    cake_slice_t records;
-} refetched_row_t;
-
-typedef struct {
     cake_work_t work;
     cake_groups_t *groups;
     uint64_t group_id; /* A replica of this group waits for the entry with this index, which is in the first row. */
@@ -35,7 +29,7 @@ typedef struct {
     int err; /* The row after the last one that was read has failed with this error. */
     size_t read_count;
     size_t row_count;
-    refetched_row_t rows[REFETCH_ROWS];
+    cake__read_row_t rows[REFETCH_ROWS];
 } refetch_t;
 
 uint64_t cake__log_cache_recent_bytes(const cake_groups_t *groups)
@@ -189,7 +183,7 @@ static void evict_if_due(cake__group_replica_t *replica)
 
 /* ---- Refetching -------------------------------------------------------------------------------------------------- */
 
-static int read_row(cake_storage_t *storage, refetched_row_t *row)
+int cake__log_cache_read_row(cake_storage_t *storage, cake__read_row_t *row)
 {
     uint8_t bytes[8];
     const cake_slice_t key = cake__slice(bytes, sizeof bytes);
@@ -206,8 +200,8 @@ static void run_refetch(void *arg)
 {
     refetch_t *refetch = arg;
     for (size_t bytes = 0; refetch->read_count < refetch->row_count && bytes < REFETCH_BYTES; refetch->read_count++) {
-        refetched_row_t *row = &refetch->rows[refetch->read_count];
-        if ((refetch->err = read_row(refetch->groups->wal->storage, row)) != 0)
+        cake__read_row_t *row = &refetch->rows[refetch->read_count];
+        if ((refetch->err = cake__log_cache_read_row(refetch->groups->wal->storage, row)) != 0)
             return;
         bytes += row->records.len;
     }
@@ -220,7 +214,7 @@ static bool is_evicted_to(const cake__group_replica_t *replica, uint64_t index, 
 }
 
 /* Without memory, the entry stays evicted. */
-static void restore_entry(cake__group_replica_t *replica, uint64_t index, const cake__raft_entry_t *stored)
+static void restore_entry(cake__group_replica_t *replica, uint64_t index, const cake__raft_entry_t *stored, void *arg)
 {
     cake__residency_t *residency = &replica->residency;
     if (!is_evicted_to(replica, index, stored->row))
@@ -273,7 +267,7 @@ static void use_rows(const refetch_t *refetch)
 {
     cake_groups_t *groups = refetch->groups;
     for (size_t i = 0; i < refetch->read_count; i++)
-        cake__wal_visit_entries(groups, refetch->rows[i].number, refetch->rows[i].records, restore_entry);
+        cake__wal_visit_entries(groups, refetch->rows[i].number, refetch->rows[i].records, restore_entry, NULL);
     CAKE__GROUPS_FOR_EACH(group, groups)
     {
         cake__group_replica_t *replica = group->replica;
@@ -300,7 +294,7 @@ static void finish_refetch(void *arg)
 }
 
 /* A storage backend without concurrent reads allows only the lane of the log. */
-static cake_lane_t *choose_lane(const cake_groups_t *groups)
+cake_lane_t *cake__log_cache_lane(const cake_groups_t *groups)
 {
     cake__wal_t *wal = groups->wal;
     if (wal->refetch_lane == NULL && (wal->storage->ops->flags & CAKE_STORAGE_CONCURRENT_READS) != 0 &&
@@ -332,7 +326,7 @@ static void start_refetch(cake__group_replica_t *replica, uint64_t first)
     cake__groups_expect_copies(groups, cake__raft_log_at(log, first)->data.len);
     groups->wal->is_refetching = true;
     groups->pending++;
-    groups->env->ops->lane_submit(choose_lane(groups), &refetch->work);
+    groups->env->ops->lane_submit(cake__log_cache_lane(groups), &refetch->work);
 }
 
 void cake__log_cache_advance(cake__group_replica_t *replica)

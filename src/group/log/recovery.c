@@ -4,7 +4,7 @@
  *   2. The manifests give each replica its latest snapshot.
  *   3. The entries of the write-ahead log continue those snapshots.
  *
- * Damaged rows are skipped. The remaining data cannot vote, but it can still serve for a rescue.
+ * Damaged rows are skipped. The remaining data cannot vote, but it can still serve for a rescue (salvage.h).
  *
  * A scan of a damaged file can skip rows or end early without an error, so recovery trusts no scan to be complete.
  * The rows have consecutive numbers, each row names the first required row, and a meta names the last row. A member
@@ -133,6 +133,8 @@ static int replay_entry(cake__group_replica_t *replica, uint64_t index, uint64_t
                         cake__raft_entry_t entry)
 {
     const cake__raft_log_t *log = &replica->raft.log;
+    if (index > log->base && !cake__raft_log_contains(log, index - 1, previous_term))
+        return cake__salvage_keep(replica, index, previous_term, entry);
     const uint64_t bytes = cake__raft_log_bytes(log, log->base, cake__min_u64(index - 1, log->last)) + entry.data.len;
     if (entry.kind == CAKE__RAFT_COMMAND && bytes > cake__log_cache_recent_bytes(replica->group->groups)) {
         entry.data.data = NULL;
@@ -378,6 +380,11 @@ int cake__groups_recover(cake_groups_t *groups)
         err = read_owners(&recovery);
     if (err == 0)
         check_identity(&recovery);
+    CAKE__GROUPS_FOR_EACH(group, groups)
+    {
+        if (err == 0 && group->replica != NULL)
+            cake__salvage_prune(group->replica);
+    }
     if (err == 0 && recovery.is_founder)
         err = cake__groups_found(groups);
     if (err == 0)
@@ -398,7 +405,7 @@ static void skip_header(cake__reader_t *reader)
         (void)cake__wal_position_decode(reader);
 }
 
-void cake__wal_visit_entries(cake_groups_t *groups, uint64_t row, cake_slice_t value, cake__wal_entry_fn fn)
+void cake__wal_visit_entries(cake_groups_t *groups, uint64_t row, cake_slice_t value, cake__wal_entry_fn fn, void *arg)
 {
     cake__reader_t reader = cake__reader(value.data, value.len);
     for (skip_header(&reader); reader.err == 0 && cake__reader_left(&reader) > 0;) {
@@ -416,7 +423,7 @@ void cake__wal_visit_entries(cake_groups_t *groups, uint64_t row, cake_slice_t v
             cake__raft_entry_decode(&reader, &entry);
             entry.row = row;
             if (reader.err == 0 && group != NULL && group->replica != NULL && group->replica->origin == origin)
-                fn(group->replica, ++index, &entry);
+                fn(group->replica, ++index, &entry, arg);
         }
     }
 }

@@ -356,6 +356,100 @@ static void a_rescue_continues_from_a_copy(void **state)
     test_close(&test);
 }
 
+static void erase_row(test_cluster_t *test, int id, uint64_t number)
+{
+    uint8_t key[8];
+    cake__store_be(key, number, sizeof key);
+    const cake_write_t write = cake__group_row_write(CAKE__WAL, cake__slice(key, sizeof key), cake__slice(NULL, 0));
+    cake_storage_t *storage = test->nodes[id].wal.storage;
+    assert_int_equal(storage->ops->write(storage, &(cake_batch_t){.writes = &write, .write_count = 1}), 0);
+}
+
+/* A gap has the form {node, command}. The log of that node loses the row with that command. All nodes are down then. */
+static void damage_logs(test_cluster_t *test, const int gaps[][2], size_t gap_count)
+{
+    uint64_t rows[8];
+    test_open(test, 3);
+    add_until(test, 1, 600);
+    wait_ms(test, 1000);
+    for (size_t i = 0; i < gap_count; i++) {
+        const cake__raft_log_t *log = &group_on(test, gaps[i][0], "g")->replica->raft.log;
+        rows[i] = cake__raft_log_at(log, log->last - 600 + (uint64_t)gaps[i][1])->row;
+    }
+    for (int id = 1; id <= 3; id++)
+        crash_node(test, id);
+    for (size_t i = 0; i < gap_count; i++)
+        erase_row(test, gaps[i][0], rows[i]);
+}
+
+static int purge_log(void *arg)
+{
+    cake_groups_t *groups = arg;
+    (void)cake__wal_purge(groups, groups->wal->position.row);
+    return 0;
+}
+
+static void damaged_logs_repair_each_other(void **state)
+{
+    static const int gaps[][2] = {{1, 10}, {1, 500}, {2, 20}, {2, 400}, {3, 30}, {3, 400}, {3, 590}};
+    test_cluster_t test = {0};
+    damage_logs(&test, gaps, CAKE_COUNT_OF(gaps));
+    for (int start = 0; start < 2; start++) { /* The stranded entries must survive the first start. */
+        restart_node(&test, 1);
+        wait_ms(&test, 6000);
+        assert_int_equal(cake__groups_run(test.nodes[1].groups, purge_log, test.nodes[1].groups), 0);
+        wait_ms(&test, 2000);
+        if (start == 0)
+            crash_node(&test, 1);
+    }
+    restart_node(&test, 2);
+    restart_node(&test, 3);
+    wait_ms(&test, 6000);
+    const uint64_t last_index = replica_on(&test, 3).last_index;
+    assert_in_range(last_index, 600, 610);
+    crash_node(&test, 3);
+    restart_node(&test, 3);
+    assert_int_equal(replica_on(&test, 3).last_index, last_index);
+    wait_ms(&test, 6000);
+    assert_int_equal(cake_group_rescue(group_on(&test, 3, "g")), 0);
+    assert_int_equal(add(&test, 3), 601);
+    wait_ms(&test, 20000);
+    assert_three_healthy_voters(&test, 3);
+    test_close(&test);
+}
+
+/* Node 2 starts just before the rescue, so node 1 has not asked that node yet. */
+static void a_rescue_waits_for_stranded_entries(void **state)
+{
+    static const int gaps[][2] = {{1, 200}, {2, 100}};
+    test_cluster_t test = {0};
+    int err;
+    damage_logs(&test, gaps, CAKE_COUNT_OF(gaps));
+    restart_node(&test, 1);
+    wait_ms(&test, 20000);
+    restart_node(&test, 2);
+    while (!cake__group_peer_find(test.nodes[1].groups, 2)->is_up)
+        wait_ms(&test, 1);
+    while ((err = cake_group_rescue(group_on(&test, 1, "g"))) == CAKE_EBUSY)
+        wait_ms(&test, 10);
+    assert_int_equal(err, 0);
+    assert_int_equal(add(&test, 1), 601);
+    test_close(&test);
+}
+
+static void a_rescue_ends_at_an_entry_without_an_intact_copy(void **state)
+{
+    static const int gaps[][2] = {{1, 200}, {1, 300}, {2, 100}, {2, 300}, {3, 50}, {3, 300}};
+    test_cluster_t test = {0};
+    damage_logs(&test, gaps, CAKE_COUNT_OF(gaps));
+    for (int id = 1; id <= 3; id++)
+        restart_node(&test, id);
+    wait_ms(&test, 6000);
+    assert_int_equal(cake_group_rescue(group_on(&test, 1, "g")), 0);
+    assert_int_equal(add(&test, 1), 300);
+    test_close(&test);
+}
+
 /* Each rescue raises the member IDs by a random step. Node 2 misses two rescues, and two steps exceed any single one.
  * A rescue from the log of node 2 alone would therefore choose a lower ID than node 3 already has. */
 static void a_rescue_replaces_the_members_of_rescues_that_it_has_missed(void **state)
@@ -451,6 +545,9 @@ int main(void)
         cmocka_unit_test(a_leader_appends_no_entry_above_the_limit),
         cmocka_unit_test(a_peer_notices_that_the_last_row_is_lost),
         cmocka_unit_test(a_rescue_continues_from_a_copy),
+        cmocka_unit_test(damaged_logs_repair_each_other),
+        cmocka_unit_test(a_rescue_waits_for_stranded_entries),
+        cmocka_unit_test(a_rescue_ends_at_an_entry_without_an_intact_copy),
         cmocka_unit_test(a_rescue_replaces_the_members_of_rescues_that_it_has_missed),
         cmocka_unit_test(malformed_rows_with_valid_checksums_are_handled),
         cmocka_unit_test(the_data_of_another_owner_is_rejected),

@@ -66,7 +66,8 @@ static uint64_t live_bytes(const cake_group_t *group)
 static uint64_t oldest_pinned_row(const cake_group_t *group)
 {
     const cake__raft_t *raft = group->replica == NULL ? NULL : &group->replica->raft;
-    const uint64_t row = group->member_row != 0 ? group->member_row : UINT64_MAX;
+    const uint64_t row =
+        cake__min_u64(group->member_row != 0 ? group->member_row : UINT64_MAX, cake__salvage_first_row(group->replica));
     if (raft == NULL || raft->log.written == raft->snapshot.index)
         return row;
     return cake__min_u64(row, cake__raft_log_at(&raft->log, raft->snapshot.index + 1)->row);
@@ -114,7 +115,7 @@ static void update_pinned_row(cake_groups_t *groups)
     {
         const uint64_t row = oldest_pinned_row(group);
         wal->pinned_row = cake__min_u64(wal->pinned_row, row);
-        if (row < horizon)
+        if (row < horizon && cake__salvage_first_row(group->replica) == UINT64_MAX) /* Runs are not copied. */
             unpin_group(group);
         wal->is_release_due |= group->is_copy_due;
     }

@@ -121,7 +121,8 @@ bool cake__wal_reserve_row(cake_groups_t *groups);
 /* Rebuilds all replicas from the two storage backends. This function blocks. */
 int cake__groups_recover(cake_groups_t *groups);
 /* Calls fn for each entry in an unsealed row that belongs to a current replica. */
-typedef void (*cake__wal_entry_fn)(cake__group_replica_t *replica, uint64_t index, const cake__raft_entry_t *entry);
-void cake__wal_visit_entries(cake_groups_t *groups, uint64_t row, cake_slice_t value, cake__wal_entry_fn fn);
+typedef void (*cake__wal_entry_fn)(cake__group_replica_t *replica, uint64_t index, const cake__raft_entry_t *entry,
+                                   void *arg);
+void cake__wal_visit_entries(cake_groups_t *groups, uint64_t row, cake_slice_t value, cake__wal_entry_fn fn, void *arg);
 
 #endif

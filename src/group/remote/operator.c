@@ -10,6 +10,7 @@
 #define BACKUP_PATH_BYTES 1024u
 #define WHY_BYTES         CAKE__VERSION_MISMATCH_BYTES
 #define RESCUE_UPTIME_NS  (5000 * CAKE_NS_PER_MS) /* A node needs this long to find a leader that still exists. */
+#define SALVAGE_POLL_MS   10u
 #define RESCUE_SERIALS    (UINT64_C(1) << 24)
 
 typedef struct {
@@ -328,6 +329,7 @@ static int continue_alone(cake_group_t *group)
     const int err = cake__replica_step(replica, (cake__raft_event_t){CAKE__RAFT_RESCUE, .config = &config});
     if (err != 0)
         return err;
+    cake__salvage_free(replica);
     replica->storage = groups->wal->position.storage;
     group->member = member;
     group->is_member_dirty = true;
@@ -361,11 +363,49 @@ int cake__groups_found(cake_groups_t *groups)
     return err;
 }
 
+typedef struct {
+    cake_group_t *group;
+    uint64_t started_ns; /* This is 0 before the first step. */
+    uint64_t last_index;
+    bool is_exhausted;
+} salvage_wait_t;
+
+/* Returns CAKE_EBUSY if the log has grown, because the caller may have chosen this replica by its last index. */
+static int check_salvage(void *arg)
+{
+    salvage_wait_t *wait = arg;
+    cake__group_replica_t *replica = wait->group->replica;
+    const int err = check_rescue(wait->group);
+    if (err != 0)
+        return err;
+    if (wait->started_ns == 0) {
+        *wait = (salvage_wait_t){wait->group, cake__now_ns(wait->group->groups->env), replica->raft.log.last};
+        cake__salvage_start(replica);
+    }
+    wait->is_exhausted = replica->salvage != NULL && replica->salvage->exhausted_ns >= wait->started_ns;
+    return replica->raft.log.last != wait->last_index ? CAKE_EBUSY : 0;
+}
+
+/* A rescue erases the other replicas, so their stranded entries have to arrive first. */
+static int await_salvage(cake_group_t *group)
+{
+    cake_groups_t *groups = group->groups;
+    const uint64_t deadline_ns = cake__deadline_ns(groups->env, 3 * CAKE__SALVAGE_TIMEOUT_MS);
+    const cake_groups_operation_t uncanceled = {.size = sizeof uncanceled};
+    salvage_wait_t wait = {.group = group};
+    int err;
+    while ((err = cake__groups_run(groups, check_salvage, &wait)) == 0 && !wait.is_exhausted) {
+        if (cake__groups_pause_ms(groups->node, &uncanceled, deadline_ns, SALVAGE_POLL_MS) != 0)
+            return CAKE_EBUSY;
+    }
+    return err;
+}
+
 /* The disaster that requires a rescue may have hit the registers too, so the rescue does not depend on them. */
 static int rescue_unless_deleted(cake_group_t *group)
 {
     cake_groups_t *groups = group->groups;
-    int err = cake__groups_run(groups, check_rescue, group);
+    int err = await_salvage(group);
     if (err != 0)
         return err;
     const int lookup_err = cake__group_check_deletion(group);

@@ -6,6 +6,7 @@
  *   count     a replica count, 1 to set it, and a name       the error code of the leader (placement.h)
  *   owners    nothing                                        the record of the shards (wal.h), which may be empty
  *   export    see export.h
+ *   salvage   see salvage.h
  *
  *   remote_wire.c   the formats                 remote.c           calls to other nodes, and inspections
  *   remote_serve.c  the node that is called     remote_operate.c   choosing the node for an action (survey.h)

@@ -153,10 +153,11 @@ static int rescue_newest_replica(operator_t *self)
         else if (err != CAKE_EBUSY)
             return err;
         else if (cake__groups_pause(self->node, &self->operation, deadline_ns) != 0)
-            return explain_failure(self, err,
-                                   "cannot rescue the group, because node %u is still starting or cannot write its "
-                                   "log; check that node's disk, and try again",
-                                   target);
+            return explain_failure(
+                self, err,
+                "cannot rescue the group, because node %u is still starting, or repairing or unable to write its "
+                "log; check that node's disk, and try again",
+                target);
     }
 }
 

@@ -1,0 +1,335 @@
+/* salvage.c implements salvage.h. */
+#include "group/replica.h"
+#include "node/fanout.h"
+#include "raft/message.h"
+
+#define READ_ROWS  256u /* This limit and the next one keep a reply small. */
+#define READ_BYTES (2u << 20)
+
+/* This struct names the last entry of a log. */
+typedef struct {
+    uint64_t group_id;
+    uint64_t index;
+    uint64_t term;
+} log_end_t;
+
+static cake__group_replica_t *find_replica(const cake_groups_t *groups, uint64_t group_id)
+{
+    const cake_group_t *group = cake__map_get_u64(&groups->by_id, group_id);
+    return group != NULL && group->replica != NULL && group->replica->salvage != NULL ? group->replica : NULL;
+}
+
+static cake__log_salvage_t *make_state(cake__group_replica_t *replica)
+{
+    if (replica->salvage == NULL)
+        replica->salvage = cake__calloc(replica->group->groups->alloc, 1, sizeof *replica->salvage);
+    return replica->salvage;
+}
+
+/* ---- Runs -------------------------------------------------------------------------------------------------------- */
+
+int cake__salvage_keep(cake__group_replica_t *replica, uint64_t index, uint64_t previous_term, cake__raft_entry_t entry)
+{
+    const cake_alloc_t *alloc = replica->group->groups->alloc;
+    cake__log_salvage_t *salvage = make_state(replica);
+    if (salvage == NULL)
+        return CAKE_ENOMEM;
+    if (salvage->run_count == 0 ||
+        !cake__raft_log_contains(&salvage->runs[salvage->run_count - 1], index - 1, previous_term)) {
+        cake__raft_log_t *runs =
+            cake__grow(alloc, salvage->runs, salvage->run_count, &salvage->run_capacity, sizeof *runs);
+        if (runs == NULL)
+            return CAKE_ENOMEM;
+        salvage->runs = runs;
+        runs[salvage->run_count] = (cake__raft_log_t){.alloc = alloc};
+        cake__raft_log_reset(&runs[salvage->run_count++], index - 1, previous_term);
+    }
+    entry.data.data = NULL;
+    return cake__raft_log_put(&salvage->runs[salvage->run_count - 1], index, &entry);
+}
+
+static void drop_runs(cake__log_salvage_t *salvage, uint64_t until)
+{
+    size_t kept = 0;
+    for (size_t i = 0; i < salvage->run_count; i++) {
+        if (salvage->runs[i].last > until)
+            salvage->runs[kept++] = salvage->runs[i];
+        else
+            cake__raft_log_reset(&salvage->runs[i], 0, 0);
+    }
+    salvage->run_count = kept;
+}
+
+void cake__salvage_free(cake__group_replica_t *replica)
+{
+    if (replica->salvage == NULL)
+        return;
+    drop_runs(replica->salvage, UINT64_MAX);
+    cake__free(replica->group->groups->alloc, replica->salvage->runs);
+    cake__free(replica->group->groups->alloc, replica->salvage);
+    replica->salvage = NULL;
+}
+
+void cake__salvage_prune(cake__group_replica_t *replica)
+{
+    if (cake__replica_is_active(replica))
+        cake__salvage_free(replica);
+    else if (replica->salvage != NULL)
+        drop_runs(replica->salvage, replica->raft.log.last);
+}
+
+uint64_t cake__salvage_first_row(const cake__group_replica_t *replica)
+{
+    if (replica == NULL || replica->salvage == NULL || replica->salvage->run_count == 0)
+        return UINT64_MAX;
+    const cake__raft_log_t *run = replica->salvage->runs;
+    return cake__raft_log_at(run, run->base + 1)->row;
+}
+
+/* Returns the latest run that continues the log, or NULL. A later run may replace the entries after *until. */
+static const cake__raft_log_t *find_run(const cake__group_replica_t *replica, log_end_t end, uint64_t *until)
+{
+    *until = UINT64_MAX;
+    for (size_t i = replica == NULL ? 0 : replica->salvage->run_count; i-- > 0;) {
+        const cake__raft_log_t *run = &replica->salvage->runs[i];
+        if (end.index < run->last && cake__raft_log_contains(run, end.index, end.term)) {
+            *until = cake__min_u64(*until, run->last);
+            return run;
+        }
+        *until = run->base > end.index ? cake__min_u64(*until, run->base) : *until;
+    }
+    return NULL;
+}
+
+/* ---- Reading stranded entries ------------------------------------------------------------------------------------ */
+
+typedef void (*read_fn)(int err, cake_slice_t reply, void *arg);
+
+typedef struct {
+    cake_work_t work;
+    cake_groups_t *groups;
+    log_end_t end; /* This member advances with each encoded entry. */
+    uint64_t until;
+    read_fn done;
+    void *arg;
+    cake__buf_t reply;
+    size_t read_count;
+    size_t row_count;
+    cake__read_row_t rows[READ_ROWS];
+} read_t;
+
+/* This function runs on a lane. */
+static void read_rows(void *arg)
+{
+    read_t *read = arg;
+    for (size_t bytes = 0; read->read_count < read->row_count && bytes < READ_BYTES; read->read_count++) {
+        if (cake__log_cache_read_row(read->groups->wal->storage, &read->rows[read->read_count]) != 0)
+            return;
+        bytes += read->rows[read->read_count].records.len;
+    }
+}
+
+/* A row can also have entries that a later row has replaced. */
+static void encode_entry(cake__group_replica_t *replica, uint64_t index, const cake__raft_entry_t *entry, void *arg)
+{
+    read_t *read = arg;
+    uint64_t until;
+    if (replica->group->id != read->end.group_id || index != read->end.index + 1 || index > read->until)
+        return;
+    const cake__raft_log_t *run = find_run(replica, read->end, &until);
+    if (run == NULL || cake__raft_log_at(run, index)->row != entry->row)
+        return;
+    cake__raft_entry_encode(entry, &read->reply);
+    read->end = (log_end_t){read->end.group_id, index, entry->term};
+}
+
+static void finish_read(void *arg)
+{
+    read_t *read = arg;
+    cake_groups_t *groups = read->groups;
+    const uint64_t after = read->end.index;
+    for (size_t i = 0; i < read->read_count && find_replica(groups, read->end.group_id) != NULL; i++)
+        cake__wal_visit_entries(groups, read->rows[i].number, read->rows[i].records, encode_entry, read);
+    read->done(read->end.index == after ? CAKE_ENOTFOUND : read->reply.err, cake__buf_slice(&read->reply), read->arg);
+    for (size_t i = 0; i < read->row_count; i++)
+        cake_doc_free(read->rows[i].doc);
+    cake__buf_free(&read->reply);
+    cake__free(groups->alloc, read);
+    groups->pending--;
+}
+
+/* Returns 0, after which `done` runs once, or else CAKE_ENOTFOUND or CAKE_ENOMEM. */
+static int start_read(cake_groups_t *groups, log_end_t end, read_fn done, void *arg)
+{
+    const cake__group_replica_t *replica = find_replica(groups, end.group_id);
+    uint64_t until;
+    const cake__raft_log_t *run = find_run(replica, end, &until);
+    read_t *read = run == NULL ? NULL : cake__malloc(groups->alloc, sizeof *read);
+    if (read == NULL)
+        return run == NULL ? CAKE_ENOTFOUND : CAKE_ENOMEM;
+    *read = (read_t){{.run = read_rows, .done = finish_read, .arg = read}, groups, end, until, done, arg};
+    const cake__raft_log_t *latest = &replica->salvage->runs[replica->salvage->run_count - 1];
+    read->reply.alloc = groups->alloc;
+    cake__put_varint(&read->reply, cake__raft_log_term(latest, latest->last));
+    cake__put_varint(&read->reply, latest->last);
+    for (uint64_t index = end.index + 1; index <= until && read->row_count < READ_ROWS; index++) {
+        const uint64_t row = cake__raft_log_at(run, index)->row;
+        if (read->row_count == 0 || read->rows[read->row_count - 1].number != row)
+            read->rows[read->row_count++].number = row;
+    }
+    groups->pending++;
+    groups->env->ops->lane_submit(cake__log_cache_lane(groups), &read->work);
+    return 0;
+}
+
+static void send_reply(int err, cake_slice_t reply, void *call)
+{
+    (void)(err != 0 ? cake_rpc_fail(call, err, NULL) : cake_rpc_reply(call, reply.data, reply.len));
+}
+
+void cake__salvage_serve(cake_rpc_call_t *call, void *groups)
+{
+    cake__reader_t reader = cake__reader(cake_rpc_body(call).data, cake_rpc_body(call).len);
+    log_end_t end = {.group_id = cake__get_u64(&reader)};
+    end.index = cake__get_varint(&reader);
+    end.term = cake__get_varint(&reader);
+    const int err = reader.err != 0 ? CAKE_EPARSE : start_read(groups, end, send_reply, call);
+    if (err != 0)
+        (void)cake_rpc_fail(call, err, NULL);
+}
+
+/* ---- Extending the log ------------------------------------------------------------------------------------------- */
+
+typedef struct {
+    cake_groups_t *groups;
+    log_end_t end;
+    uint64_t started_ns;
+    uint64_t best_term; /* The entries come from the node whose runs end latest, as an election would decide. */
+    uint64_t best_index;
+    cake__buf_t entries;
+} round_t;
+
+static bool may_extend(const cake__raft_t *raft, log_end_t end)
+{
+    return raft->leader == 0 && !raft->is_storing_chunk && raft->log.last == end.index &&
+           cake__raft_log_contains(&raft->log, end.index, end.term);
+}
+
+static int append_entries(cake__group_replica_t *replica, cake_slice_t entries)
+{
+    cake__reader_t reader = cake__reader(entries.data, entries.len);
+    int err = 0;
+    replica->salvage->resident = replica->raft.log.last + 1;
+    while (err == 0 && cake__reader_left(&reader) > 0) {
+        cake__raft_entry_t entry;
+        cake__raft_entry_decode(&reader, &entry);
+        err = reader.err != 0 ? reader.err : cake__raft_extend_log(&replica->raft, &entry);
+    }
+    return err;
+}
+
+static void end_round(void *arg)
+{
+    round_t *round = arg;
+    cake_groups_t *groups = round->groups;
+    cake__group_replica_t *replica = find_replica(groups, round->end.group_id);
+    if (replica != NULL) {
+        const bool is_current = may_extend(&replica->raft, round->end);
+        const int err = round->entries.err != 0 || !is_current
+                            ? round->entries.err
+                            : append_entries(replica, cake__buf_slice(&round->entries));
+        replica->salvage->is_fetching = false;
+        replica->salvage->is_due |= is_current && replica->raft.log.last > round->end.index;
+        if (is_current && err == 0 && round->entries.len == 0)
+            replica->salvage->exhausted_ns = round->started_ns;
+        cake__group_touch(replica->group);
+    }
+    cake__buf_free(&round->entries);
+    cake__free(groups->alloc, round);
+    groups->pending--;
+}
+
+static void take_answer(void *arg, const cake__fanout_answer_t *answer)
+{
+    round_t *round = arg;
+    cake__reader_t reader = cake__reader(answer->body.data, answer->body.len);
+    const uint64_t term = cake__get_varint(&reader), index = cake__get_varint(&reader);
+    if (answer->err != 0 || reader.err != 0 || term < round->best_term ||
+        (term == round->best_term && index <= round->best_index))
+        return;
+    round->best_term = term;
+    round->best_index = index;
+    const cake_slice_t entries = cake__group_get_rest(&reader);
+    cake__buf_clear(&round->entries);
+    cake__put_bytes(&round->entries, entries.data, entries.len);
+}
+
+static void ask_other_nodes(round_t *round)
+{
+    static const cake__fanout_question_t question = {"/" CAKE__GROUPS "/salvage", CAKE__SALVAGE_TIMEOUT_MS,
+                                                     .on_answer = take_answer, .on_done = end_round};
+    cake_groups_t *groups = round->groups;
+    cake__buf_t request = {.alloc = groups->alloc};
+    cake__put_u64(&request, round->end.group_id);
+    cake__put_varint(&request, round->end.index);
+    cake__put_varint(&request, round->end.term);
+    round->entries.err = groups->phase < CAKE__GROUPS_CLOSING
+                             ? cake__fanout_start(groups->node, &question, &request, round, NULL)
+                             : CAKE_ECLOSED;
+    cake__buf_free(&request);
+    if (round->entries.err != 0)
+        end_round(round);
+}
+
+static void on_local_read(int err, cake_slice_t reply, void *round)
+{
+    take_answer(round, &(cake__fanout_answer_t){.err = err, .body = reply});
+    if (err == 0)
+        end_round(round);
+    else
+        ask_other_nodes(round);
+}
+
+/* The state machine refetches these entries after the rescue. */
+static void evict_fetched(cake__group_replica_t *replica)
+{
+    cake__raft_log_t *log = &replica->raft.log;
+    const uint64_t first = replica->salvage->resident;
+    for (uint64_t index = cake__max_u64(first, log->base + 1); first != 0 && index <= log->last; index++) {
+        if (cake__raft_log_at(log, index)->kind == CAKE__RAFT_COMMAND)
+            cake__raft_log_evict(log, index);
+        replica->residency.evicted = cake__max_u64(replica->residency.evicted, index);
+    }
+    replica->salvage->resident = 0;
+}
+
+void cake__salvage_start(cake__group_replica_t *replica)
+{
+    if (make_state(replica) != NULL)
+        replica->salvage->is_due = true;
+    cake__group_touch(replica->group);
+}
+
+/* A round starts when the entries of the previous round are on disk. */
+void cake__salvage_advance(cake__group_replica_t *replica)
+{
+    cake_groups_t *groups = replica->group->groups;
+    const cake__raft_log_t *log = &replica->raft.log;
+    if (replica->raft.leader != 0)
+        cake__salvage_prune(replica);
+    cake__log_salvage_t *salvage = replica->salvage;
+    if (salvage == NULL || !salvage->is_due || salvage->is_fetching || log->stable < log->last)
+        return;
+    evict_fetched(replica);
+    drop_runs(salvage, log->last);
+    salvage->is_due = false;
+    round_t *round = cake__malloc(groups->alloc, sizeof *round);
+    if (round == NULL)
+        return;
+    const log_end_t end = {replica->group->id, log->last, cake__raft_log_term(log, log->last)};
+    *round = (round_t){groups, end, cake__now_ns(groups->env), .entries.alloc = groups->alloc};
+    salvage->is_fetching = true;
+    groups->pending++;
+    if (start_read(groups, end, on_local_read, round) != 0)
+        ask_other_nodes(round);
+}
