@@ -23,7 +23,7 @@ bool cake__replicas_lack(const cake_store_t *store, cake__feature_t feature, cha
 /* ---- for peers.c and registry.c ---- */
 void cake__peer_see_version(cake__peer_t *peer);                /* membership has news of it */
 void cake__peer_hailed(cake__peer_t *peer, bool tells_version); /* it has sent a message of the store */
-/* Another node has reported a replica with this causal length. That report can arrive before any news of its version. */
+/* Another node has reported a replica with this causal length, perhaps before any news of its version has arrived. */
 void cake__peer_expect_version(cake__peer_t *peer, uint32_t length);
 
 /* ---- for whereabouts.c: of a replica that is away ---- */
