@@ -294,6 +294,8 @@ void cake__replica_reconnect(cake__group_replica_t *replica, const cake__group_p
             continue;
         if (replica->speculation != NULL && peer->is_up)
             replica->speculation->checksums.poll.is_wanted = true;
+        if (peer->is_up && cake__salvage_first_row(replica) != UINT64_MAX)
+            cake__salvage_start(replica);
         if (replica->election_count > 1)
             replica->election_ns = replica->election_count = 0;
         if (cake__map_remove_u64(&replica->reports, member) != NULL)
@@ -330,8 +332,6 @@ static void seek_leader(cake__group_replica_t *replica)
             return;
         if (replica->election_count++ > 0) /* The group may have removed this member. */
             cake__group_locate(replica->group, NULL);
-        if (replica->election_count > 1 && (!cake__replica_is_active(replica) || replica->reports.count > 0))
-            cake__salvage_start(replica);
         if (replica->election_count % RECHECK_ELECTIONS == 0)
             cake__group_recheck(replica->group);
         if (cake__replica_is_active(replica))

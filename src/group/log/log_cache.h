@@ -41,7 +41,7 @@ typedef struct cake__read_row {
     cake_slice_t records;
 } cake__read_row_t;
 
-/* Returns the lane on which the next function may run. */
+/* Returns the lane on which cake__log_cache_read_row may run. */
 cake_lane_t *cake__log_cache_lane(const cake_groups_t *groups);
 /* Reads the row with the given number. Returns CAKE_ECORRUPT if that row is missing or damaged. */
 int cake__log_cache_read_row(cake_storage_t *storage, cake__read_row_t *row);

@@ -437,6 +437,44 @@ static void a_rescue_waits_for_stranded_entries(void **state)
     test_close(&test);
 }
 
+/* Only the regular log of node 3 has the entry that node 1 lacks, and only node 1 has the later entries. */
+static void a_lagging_replica_fills_a_gap(void **state)
+{
+    test_cluster_t test = {0};
+    test_open(&test, 3);
+    add_until(&test, 1, 20);
+    wait_ms(&test, 1000);
+    const cake__raft_log_t *log = &group_on(&test, 1, "g")->replica->raft.log;
+    const uint64_t row = cake__raft_log_at(log, log->last - 10)->row;
+    crash_node(&test, 3);
+    wait_ms(&test, 5000);
+    add_until(&test, 1, 40);
+    wait_ms(&test, 1000);
+    crash_node(&test, 1);
+    crash_node(&test, 2);
+    erase_row(&test, 1, row);
+    restart_node(&test, 1);
+    restart_node(&test, 3);
+    wait_ms(&test, 6000);
+    assert_int_equal(cake_group_rescue(group_on(&test, 1, "g")), 0);
+    assert_int_equal(add(&test, 1), 41);
+    test_close(&test);
+}
+
+static void a_rescue_waits_for_a_member_that_replies_too_late(void **state)
+{
+    static const int gaps[][2] = {{1, 200}, {2, 100}};
+    test_cluster_t test = {0};
+    damage_logs(&test, gaps, CAKE_COUNT_OF(gaps));
+    restart_node(&test, 1);
+    wait_ms(&test, 6000);
+    restart_node(&test, 2);
+    cake__host_slow_disk(test.voting.cluster.members[2].host, 2 * CAKE__SALVAGE_TIMEOUT_MS * CAKE_NS_PER_MS);
+    wait_ms(&test, 1000);
+    assert_int_equal(cake_group_rescue(group_on(&test, 1, "g")), CAKE_EBUSY);
+    test_close(&test);
+}
+
 static void a_rescue_ends_at_an_entry_without_an_intact_copy(void **state)
 {
     static const int gaps[][2] = {{1, 200}, {1, 300}, {2, 100}, {2, 300}, {3, 50}, {3, 300}};
@@ -547,6 +585,8 @@ int main(void)
         cmocka_unit_test(a_rescue_continues_from_a_copy),
         cmocka_unit_test(damaged_logs_repair_each_other),
         cmocka_unit_test(a_rescue_waits_for_stranded_entries),
+        cmocka_unit_test(a_lagging_replica_fills_a_gap),
+        cmocka_unit_test(a_rescue_waits_for_a_member_that_replies_too_late),
         cmocka_unit_test(a_rescue_ends_at_an_entry_without_an_intact_copy),
         cmocka_unit_test(a_rescue_replaces_the_members_of_rescues_that_it_has_missed),
         cmocka_unit_test(malformed_rows_with_valid_checksums_are_handled),

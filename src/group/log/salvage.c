@@ -3,20 +3,23 @@
 #include "node/fanout.h"
 #include "raft/message.h"
 
-#define READ_ROWS  256u /* This limit and the next one keep a reply small. */
-#define READ_BYTES (2u << 20)
+#define READ_ROWS       256u /* This limit and the next one keep a reply small. */
+#define READ_BYTES      (2u << 20)
+#define REPLY_BYTES_MAX (60u << 20)         /* A larger reply could exceed the limit of a message. */
+#define GROWTH_BYTES    (UINT64_C(1) << 30) /* Other groups may write this much behind the rows of the runs. */
 
 /* This struct names the last entry of a log. */
 typedef struct {
     uint64_t group_id;
     uint64_t index;
     uint64_t term;
+    uint64_t gap_end; /* The next run of that replica continues after this index, unless it is 0. */
 } log_end_t;
 
 static cake__group_replica_t *find_replica(const cake_groups_t *groups, uint64_t group_id)
 {
     const cake_group_t *group = cake__map_get_u64(&groups->by_id, group_id);
-    return group != NULL && group->replica != NULL && group->replica->salvage != NULL ? group->replica : NULL;
+    return group != NULL ? group->replica : NULL;
 }
 
 static cake__log_salvage_t *make_state(cake__group_replica_t *replica)
@@ -72,10 +75,12 @@ void cake__salvage_free(cake__group_replica_t *replica)
 
 void cake__salvage_prune(cake__group_replica_t *replica)
 {
-    if (cake__replica_is_active(replica))
+    if (cake__replica_is_active(replica)) {
         cake__salvage_free(replica);
-    else if (replica->salvage != NULL)
+    } else if (replica->salvage != NULL) {
         drop_runs(replica->salvage, replica->raft.log.last);
+        replica->salvage->limit_bytes = replica->group->groups->stats.wal_bytes + GROWTH_BYTES;
+    }
 }
 
 uint64_t cake__salvage_first_row(const cake__group_replica_t *replica)
@@ -86,11 +91,31 @@ uint64_t cake__salvage_first_row(const cake__group_replica_t *replica)
     return cake__raft_log_at(run, run->base + 1)->row;
 }
 
-/* Returns the latest run that continues the log, or NULL. A later run may replace the entries after *until. */
+bool cake__salvage_keeps_rows(cake__group_replica_t *replica)
+{
+    if (cake__salvage_first_row(replica) == UINT64_MAX)
+        return false;
+    if (replica->group->groups->stats.wal_bytes <= replica->salvage->limit_bytes)
+        return true;
+    cake__log(replica->group->groups->node->log, CAKE_LOG_WARN,
+              "the damaged replica of group \"%s\" gives up its entries after log entry %llu, because they keep the "
+              "write-ahead log from shrinking; see datacake recover",
+              replica->group->name, (unsigned long long)replica->raft.log.last);
+    drop_runs(replica->salvage, UINT64_MAX);
+    return false;
+}
+
+static size_t count_runs(const cake__group_replica_t *replica)
+{
+    return replica->salvage != NULL ? replica->salvage->run_count : 0;
+}
+
+/* Returns the latest run that continues after `end`, or else the regular log, or NULL. The entries after *until are not
+ * wanted, or a later run may replace them. */
 static const cake__raft_log_t *find_run(const cake__group_replica_t *replica, log_end_t end, uint64_t *until)
 {
-    *until = UINT64_MAX;
-    for (size_t i = replica == NULL ? 0 : replica->salvage->run_count; i-- > 0;) {
+    *until = end.gap_end != 0 ? end.gap_end : UINT64_MAX;
+    for (size_t i = count_runs(replica); i-- > 0;) {
         const cake__raft_log_t *run = &replica->salvage->runs[i];
         if (end.index < run->last && cake__raft_log_contains(run, end.index, end.term)) {
             *until = cake__min_u64(*until, run->last);
@@ -98,7 +123,10 @@ static const cake__raft_log_t *find_run(const cake__group_replica_t *replica, lo
         }
         *until = run->base > end.index ? cake__min_u64(*until, run->base) : *until;
     }
-    return NULL;
+    const cake__raft_log_t *log = &replica->raft.log;
+    const bool is_served = replica->raft.leader == 0 && (end.gap_end != 0 || replica->storage == CAKE__STORAGE_DAMAGED);
+    *until = cake__min_u64(*until, log->stable);
+    return is_served && end.index < *until && cake__raft_log_contains(log, end.index, end.term) ? log : NULL;
 }
 
 /* ---- Reading stranded entries ------------------------------------------------------------------------------------ */
@@ -113,6 +141,7 @@ typedef struct {
     read_fn done;
     void *arg;
     cake__buf_t reply;
+    int err; /* The row after the last one that was read has failed with this error. */
     size_t read_count;
     size_t row_count;
     cake__read_row_t rows[READ_ROWS];
@@ -123,7 +152,7 @@ static void read_rows(void *arg)
 {
     read_t *read = arg;
     for (size_t bytes = 0; read->read_count < read->row_count && bytes < READ_BYTES; read->read_count++) {
-        if (cake__log_cache_read_row(read->groups->wal->storage, &read->rows[read->read_count]) != 0)
+        if ((read->err = cake__log_cache_read_row(read->groups->wal->storage, &read->rows[read->read_count])) != 0)
             return;
         bytes += read->rows[read->read_count].records.len;
     }
@@ -134,13 +163,15 @@ static void encode_entry(cake__group_replica_t *replica, uint64_t index, const c
 {
     read_t *read = arg;
     uint64_t until;
-    if (replica->group->id != read->end.group_id || index != read->end.index + 1 || index > read->until)
+    if (replica->group->id != read->end.group_id || index != read->end.index + 1 || index > read->until ||
+        read->reply.len >= READ_BYTES)
         return;
     const cake__raft_log_t *run = find_run(replica, read->end, &until);
     if (run == NULL || cake__raft_log_at(run, index)->row != entry->row)
         return;
     cake__raft_entry_encode(entry, &read->reply);
-    read->end = (log_end_t){read->end.group_id, index, entry->term};
+    read->end.index = index;
+    read->end.term = entry->term;
 }
 
 static void finish_read(void *arg)
@@ -150,7 +181,8 @@ static void finish_read(void *arg)
     const uint64_t after = read->end.index;
     for (size_t i = 0; i < read->read_count && find_replica(groups, read->end.group_id) != NULL; i++)
         cake__wal_visit_entries(groups, read->rows[i].number, read->rows[i].records, encode_entry, read);
-    read->done(read->end.index == after ? CAKE_ENOTFOUND : read->reply.err, cake__buf_slice(&read->reply), read->arg);
+    const int failure = read->err == 0 || read->err == CAKE_ECORRUPT ? CAKE_ENOTFOUND : read->err;
+    read->done(read->end.index == after ? failure : read->reply.err, cake__buf_slice(&read->reply), read->arg);
     for (size_t i = 0; i < read->row_count; i++)
         cake_doc_free(read->rows[i].doc);
     cake__buf_free(&read->reply);
@@ -162,13 +194,14 @@ static void finish_read(void *arg)
 static int start_read(cake_groups_t *groups, log_end_t end, read_fn done, void *arg)
 {
     const cake__group_replica_t *replica = find_replica(groups, end.group_id);
-    uint64_t until;
-    const cake__raft_log_t *run = find_run(replica, end, &until);
+    uint64_t until = 0;
+    const cake__raft_log_t *run = replica == NULL ? NULL : find_run(replica, end, &until);
     read_t *read = run == NULL ? NULL : cake__malloc(groups->alloc, sizeof *read);
     if (read == NULL)
         return run == NULL ? CAKE_ENOTFOUND : CAKE_ENOMEM;
     *read = (read_t){{.run = read_rows, .done = finish_read, .arg = read}, groups, end, until, done, arg};
-    const cake__raft_log_t *latest = &replica->salvage->runs[replica->salvage->run_count - 1];
+    const cake__raft_log_t *latest =
+        count_runs(replica) > 0 ? &replica->salvage->runs[count_runs(replica) - 1] : &replica->raft.log;
     read->reply.alloc = groups->alloc;
     cake__put_varint(&read->reply, cake__raft_log_term(latest, latest->last));
     cake__put_varint(&read->reply, latest->last);
@@ -184,6 +217,7 @@ static int start_read(cake_groups_t *groups, log_end_t end, read_fn done, void *
 
 static void send_reply(int err, cake_slice_t reply, void *call)
 {
+    err = reply.len > REPLY_BYTES_MAX ? CAKE_ENOTFOUND : err;
     (void)(err != 0 ? cake_rpc_fail(call, err, NULL) : cake_rpc_reply(call, reply.data, reply.len));
 }
 
@@ -193,6 +227,7 @@ void cake__salvage_serve(cake_rpc_call_t *call, void *groups)
     log_end_t end = {.group_id = cake__get_u64(&reader)};
     end.index = cake__get_varint(&reader);
     end.term = cake__get_varint(&reader);
+    end.gap_end = cake__get_varint(&reader);
     const int err = reader.err != 0 ? CAKE_EPARSE : start_read(groups, end, send_reply, call);
     if (err != 0)
         (void)cake_rpc_fail(call, err, NULL);
@@ -207,6 +242,7 @@ typedef struct {
     uint64_t best_term; /* The entries come from the node whose runs end latest, as an election would decide. */
     uint64_t best_index;
     cake__buf_t entries;
+    uint16_t silent;
 } round_t;
 
 static bool may_extend(const cake__raft_t *raft, log_end_t end)
@@ -233,14 +269,15 @@ static void end_round(void *arg)
     round_t *round = arg;
     cake_groups_t *groups = round->groups;
     cake__group_replica_t *replica = find_replica(groups, round->end.group_id);
-    if (replica != NULL) {
+    if (replica != NULL && replica->salvage != NULL) {
         const bool is_current = may_extend(&replica->raft, round->end);
         const int err = round->entries.err != 0 || !is_current
                             ? round->entries.err
                             : append_entries(replica, cake__buf_slice(&round->entries));
         replica->salvage->is_fetching = false;
         replica->salvage->is_due |= is_current && replica->raft.log.last > round->end.index;
-        if (is_current && err == 0 && round->entries.len == 0)
+        replica->salvage->silent = round->silent;
+        if (is_current && err == 0 && round->entries.len == 0 && round->silent == 0)
             replica->salvage->exhausted_ns = round->started_ns;
         cake__group_touch(replica->group);
     }
@@ -249,9 +286,22 @@ static void end_round(void *arg)
     groups->pending--;
 }
 
+static bool is_member(const cake__group_replica_t *replica, uint16_t node_id)
+{
+    for (unsigned i = 0; replica != NULL && i < replica->raft.config.count; i++) {
+        if (cake__raft_node_of(replica->raft.config.members[i].id) == node_id)
+            return true;
+    }
+    return false;
+}
+
+/* A member that has failed to reply may have the only copy of the next entry. */
 static void take_answer(void *arg, const cake__fanout_answer_t *answer)
 {
     round_t *round = arg;
+    if (answer->err != 0 && answer->err != CAKE_ENOTFOUND && answer->err != CAKE_EUNAVAILABLE &&
+        is_member(find_replica(round->groups, round->end.group_id), answer->node_id))
+        round->silent = answer->node_id;
     cake__reader_t reader = cake__reader(answer->body.data, answer->body.len);
     const uint64_t term = cake__get_varint(&reader), index = cake__get_varint(&reader);
     if (answer->err != 0 || reader.err != 0 || term < round->best_term ||
@@ -273,6 +323,7 @@ static void ask_other_nodes(round_t *round)
     cake__put_u64(&request, round->end.group_id);
     cake__put_varint(&request, round->end.index);
     cake__put_varint(&request, round->end.term);
+    cake__put_varint(&request, round->end.gap_end);
     round->entries.err = groups->phase < CAKE__GROUPS_CLOSING
                              ? cake__fanout_start(groups->node, &question, &request, round, NULL)
                              : CAKE_ECLOSED;
@@ -281,9 +332,10 @@ static void ask_other_nodes(round_t *round)
         end_round(round);
 }
 
-static void on_local_read(int err, cake_slice_t reply, void *round)
+static void on_local_read(int err, cake_slice_t reply, void *arg)
 {
-    take_answer(round, &(cake__fanout_answer_t){.err = err, .body = reply});
+    round_t *round = arg;
+    take_answer(round, &(cake__fanout_answer_t){.node_id = round->groups->node->id, .err = err, .body = reply});
     if (err == 0)
         end_round(round);
     else
@@ -326,10 +378,15 @@ void cake__salvage_advance(cake__group_replica_t *replica)
     round_t *round = cake__malloc(groups->alloc, sizeof *round);
     if (round == NULL)
         return;
-    const log_end_t end = {replica->group->id, log->last, cake__raft_log_term(log, log->last)};
+    log_end_t end = {replica->group->id, log->last, cake__raft_log_term(log, log->last)};
+    for (const cake__raft_log_t *run = salvage->runs; run != NULL && run < salvage->runs + salvage->run_count; run++) {
+        if (run->base > end.index && (end.gap_end == 0 || run->base < end.gap_end))
+            end.gap_end = run->base;
+    }
     *round = (round_t){groups, end, cake__now_ns(groups->env), .entries.alloc = groups->alloc};
     salvage->is_fetching = true;
     groups->pending++;
-    if (start_read(groups, end, on_local_read, round) != 0)
-        ask_other_nodes(round);
+    const int err = start_read(groups, end, on_local_read, round);
+    if (err != 0)
+        on_local_read(err, cake__slice("", 0), round);
 }

@@ -1,15 +1,18 @@
-/* salvage.h lets the damaged logs of a group repair each other, so that a rescue loses no entry with an intact copy.
+/* salvage.h lets the damaged logs of a group repair each other before a rescue.
  *
  * A damaged row ends the log of a replica. The entries in later rows are *stranded*, and form one *run* for each gap:
  *
  *      node 1    1 2 3 4 . 6 7 8        The longest log is that of node 1. It gets entry 5 from node 2, and then
  *      node 2    1 . 3 4 5 6 . 8        continues with its own run.
  *
- * A replica without a leader asks all nodes for stranded entries that follow the index and term of its last entry. By
- * the log matching property, some leader has had the longer log. A replica never replaces an entry in this way.
+ * A replica with runs asks for entries whenever a member returns, and any replica does so before its rescue. It asks all
+ * nodes for the entries that follow the index and term of its last entry. By the log matching property, some leader has
+ * had the longer log. A replica never replaces an entry in this way.
  *
- *      request   group ID u64, index, term
- *      reply     the last term and the last index among the node's runs, entries
+ * A node also serves its regular log, but only to fill a gap, or if its damaged snapshot excludes it from a rescue.
+ *
+ *      request   group ID u64, index, term, the index at which the next run of the requester continues or 0
+ *      reply     the term and the index of the latest entry that the node has, entries
  *
  * All functions run on the event loop thread, or during recovery. */
 #ifndef CAKE_GROUP_LOG_SALVAGE_H
@@ -26,6 +29,8 @@ typedef struct cake__log_salvage {
     size_t run_capacity;
     uint64_t resident;     /* The fetched entries from this index on are still in memory, unless it is 0. */
     uint64_t exhausted_ns; /* No node has had further entries in the round that began at this time. */
+    uint64_t limit_bytes;  /* The runs are dropped when the write-ahead log exceeds this size. */
+    uint16_t silent;       /* The node of this member has not replied in the latest round, unless it is 0. */
     bool is_due;
     bool is_fetching;
 } cake__log_salvage_t;
@@ -37,6 +42,8 @@ int cake__salvage_keep(cake__group_replica_t *replica, uint64_t index, uint64_t 
 void cake__salvage_prune(cake__group_replica_t *replica);
 /* Returns the oldest row of the stranded entries, or UINT64_MAX. */
 uint64_t cake__salvage_first_row(const cake__group_replica_t *replica);
+/* Returns whether the runs still pin their rows. Runs that have pinned too many later rows are dropped. */
+bool cake__salvage_keeps_rows(cake__group_replica_t *replica);
 void cake__salvage_free(cake__group_replica_t *replica);
 
 /* Makes the replica fetch entries until no node has further ones. Without memory, the call has no effect. */

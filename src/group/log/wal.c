@@ -115,7 +115,7 @@ static void update_pinned_row(cake_groups_t *groups)
     {
         const uint64_t row = oldest_pinned_row(group);
         wal->pinned_row = cake__min_u64(wal->pinned_row, row);
-        if (row < horizon && cake__salvage_first_row(group->replica) == UINT64_MAX) /* Runs are not copied. */
+        if (row < horizon && !cake__salvage_keeps_rows(group->replica))
             unpin_group(group);
         wal->is_release_due |= group->is_copy_due;
     }

@@ -382,8 +382,15 @@ static int check_salvage(void *arg)
         *wait = (salvage_wait_t){wait->group, cake__now_ns(wait->group->groups->env), replica->raft.log.last};
         cake__salvage_start(replica);
     }
-    wait->is_exhausted = replica->salvage != NULL && replica->salvage->exhausted_ns >= wait->started_ns;
-    return replica->raft.log.last != wait->last_index ? CAKE_EBUSY : 0;
+    const cake__log_salvage_t *salvage = replica->salvage;
+    wait->is_exhausted = salvage != NULL && salvage->exhausted_ns >= wait->started_ns;
+    const bool has_failed = salvage == NULL || (!wait->is_exhausted && !salvage->is_due && !salvage->is_fetching);
+    if (has_failed && salvage != NULL && salvage->silent != 0)
+        cake__log(wait->group->groups->node->log, CAKE_LOG_WARN,
+                  "cannot rescue group \"%s\" yet, because node %u has not reported its log entries; repair or stop "
+                  "that node",
+                  wait->group->name, salvage->silent);
+    return has_failed || replica->raft.log.last != wait->last_index ? CAKE_EBUSY : 0;
 }
 
 /* A rescue erases the other replicas, so their stranded entries have to arrive first. */

@@ -155,8 +155,8 @@ static int rescue_newest_replica(operator_t *self)
         else if (cake__groups_pause(self->node, &self->operation, deadline_ns) != 0)
             return explain_failure(
                 self, err,
-                "cannot rescue the group, because node %u is still starting, or repairing or unable to write its "
-                "log; check that node's disk, and try again",
+                "cannot rescue the group, because node %u is still starting, is repairing the log, or "
+                "cannot write; check that node's disk and its log messages, and try again",
                 target);
     }
 }

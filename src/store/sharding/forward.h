@@ -5,7 +5,7 @@
  *                cake__forwarded_reply ──▶ the origin's queue ──── one message with many replies ──▶ done
  *
  * A message to a peer waits briefly for the response to the previous one, so requests share messages under load. A slow
- * request delays no other reply. Writes with a common hash slot and level take effect in the order of their calls.
+ * request delays no other reply. Writes with a common hash slot and level keep the order in which they arrive here.
  *
  * If a voter is slow, a request that changes nothing also goes to the next voter, and the first reply counts. The slow
  * voter may only be waiting for a replica that hangs, and is then the first to reply.

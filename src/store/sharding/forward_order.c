@@ -3,6 +3,7 @@
  * The voter assigns the timestamps, so a write that arrives late wins. A write therefore leaves only if each earlier
  * write of its slots has finished, has been started by the same voter, or is ahead of it in the same message. A voter
  * starts a TTL change or a write of a data type only in a later turn, so a write of another kind waits for its reply.
+ * A TTL change reads its document first, and therefore waits for the replies of all earlier writes.
  *
  * A voter nearly always accepts or refuses consecutive writes together, and the origin then repeats them in their
  * order. If the voter refuses a write and runs a later one, the earlier write is *overtaken*. That write fails with its
@@ -53,7 +54,8 @@ static bool starts_late(const request_t *request)
 static bool may_follow(const request_t *request, const request_t *earlier, bool is_sending)
 {
     const cake__peer_t *peer = request->peer;
-    if (earlier->peer != peer || (starts_late(earlier) && earlier->spec.kind != request->spec.kind))
+    if (earlier->peer != peer || request->spec.kind == CAKE__FORWARD_EXPIRE ||
+        (starts_late(earlier) && earlier->spec.kind != request->spec.kind))
         return false;
     if (peer == NULL || earlier->is_started)
         return earlier->is_sent;
