@@ -5,9 +5,9 @@
  *      node 1    1 2 3 4 . 6 7 8        The longest log is that of node 1. It gets entry 5 from node 2, and then
  *      node 2    1 . 3 4 5 6 . 8        continues with its own run.
  *
- * A replica with runs asks for entries whenever a member returns, and any replica does so before its rescue. It asks all
- * nodes for the entries that follow the index and term of its last entry. By the log matching property, some leader has
- * had the longer log. A replica never replaces an entry in this way.
+ * A replica with runs starts a repair whenever a member returns, and any replica does so before its rescue. The replica
+ * asks all nodes for the entries that follow the index and term of its last entry. By the log matching property, some
+ * leader has had the longer log. A replica never replaces an entry in this way.
  *
  * A node also serves its regular log, but only to fill a gap, or if its damaged snapshot excludes it from a rescue.
  *
