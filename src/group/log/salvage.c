@@ -295,6 +295,12 @@ static bool is_member(const cake__group_replica_t *replica, uint16_t node_id)
     return false;
 }
 
+static bool is_up(void *arg, uint16_t node_id)
+{
+    const cake__group_peer_t *peer = cake__group_peer_find(((const round_t *)arg)->groups, node_id);
+    return peer != NULL && peer->is_up;
+}
+
 /* A member that has failed to reply may have the only copy of the next entry. */
 static void take_answer(void *arg, const cake__fanout_answer_t *answer)
 {
@@ -317,7 +323,7 @@ static void take_answer(void *arg, const cake__fanout_answer_t *answer)
 static void ask_other_nodes(round_t *round)
 {
     static const cake__fanout_question_t question = {"/" CAKE__GROUPS "/salvage", CAKE__SALVAGE_TIMEOUT_MS,
-                                                     .on_answer = take_answer, .on_done = end_round};
+                                                     .is_asked = is_up, .on_answer = take_answer, .on_done = end_round};
     cake_groups_t *groups = round->groups;
     cake__buf_t request = {.alloc = groups->alloc};
     cake__put_u64(&request, round->end.group_id);
