@@ -469,8 +469,9 @@ static void a_rescue_waits_for_a_member_that_replies_too_late(void **state)
     restart_node(&test, 1);
     wait_ms(&test, 6000);
     restart_node(&test, 2);
+    while (!cake__group_peer_find(test.nodes[1].groups, 2)->is_up)
+        wait_ms(&test, 1);
     cake__host_slow_disk(test.voting.cluster.members[2].host, 2 * CAKE__SALVAGE_TIMEOUT_MS * CAKE_NS_PER_MS);
-    wait_ms(&test, 1000);
     assert_int_equal(cake_group_rescue(group_on(&test, 1, "g")), CAKE_EBUSY);
     test_close(&test);
 }
