@@ -65,14 +65,13 @@ static void check_voters(cake__assessment_t *assessment, const cake_group_state_
     cake__problem_t fragile = {"group_redundancy", CAKE_SEVERITY_WARNING, .group = name, .nodes = &down};
     if (lost.count > 0 && 2 * lost.count >= quorum.voters) {
         leaderless.nodes = &lost;
-        cake__assessment_report(
-            assessment, leaderless,
-            "Group %s has no leader and is unavailable, because its data on %s is lost, damaged or "
-            "restored from a backup.\n"
-            "A recovery loses the writes that all running replicas lack, so first start every node "
-            "that has a replica. A damaged log loses all writes after the damage, so a backup may be "
-            "newer. To continue with the running replicas, run: datacake recover",
-            name, cake__phrase_nodes(&lost).text);
+        cake__assessment_report(assessment, leaderless,
+                                "Group %s has no leader and is unavailable, because its data on %s is lost, damaged or "
+                                "restored from a backup.\n"
+                                "A recovery loses the writes that all running replicas lack, so first start every node "
+                                "that has a replica. Damaged logs repair each other up to the first write without an "
+                                "intact copy. To continue with the running replicas, run: datacake recover",
+                                name, cake__phrase_nodes(&lost).text);
     } else if (down.count > 0 && 2 * quorum.up <= quorum.voters) {
         cake__assessment_report(assessment, leaderless,
                                 "Group %s has no leader and is unavailable, because only %u of %u voters are up.\n"

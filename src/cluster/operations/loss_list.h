@@ -24,6 +24,7 @@ typedef enum cake__loss_kind {
     CAKE__LOSS_DATABASE_KEYS, /* The shard `number` of the databases has lost buckets, or may have. */
     CAKE__LOSS_SECOND_COPY,   /* The shard `number` of the databases would give up a second copy of buckets. */
     CAKE__LOSS_UNKNOWN,       /* A live node has not reported its shards. */
+    CAKE__LOSS_LOG_END,       /* The group `name` would lose the entries after an index with these lower bits. */
 } cake__loss_kind_t;
 
 /* Adds a loss to the listing. Every function that reports a loss to the operator must also call this function. */

@@ -145,6 +145,7 @@ static void describe_intent(cake__operation_t *operation, const cake__recovered_
     if (need == CAKE__NEEDS_RESCUE || loses_all_data(group))
         cake__loss_list_add(operation, CAKE__LOSS_GROUP, group->name, need == CAKE__NEEDS_RESCUE ? newest->node_id : 0);
     if (need == CAKE__NEEDS_RESCUE) {
+        cake__loss_list_add(operation, CAKE__LOSS_LOG_END, group->name, (uint32_t)newest->last_index);
         cake__operation_say(operation, 0,
                             "The group \"%s\" would continue from node %u. Writes after its log entry %" PRIu64
                             " would be lost.",

@@ -345,7 +345,7 @@ static int rescue_group(void *arg)
     const uint64_t last_index = group->replica->raft.log.last;
     if ((err = continue_alone(group)) == 0)
         cake__log(group->groups->node->log, CAKE_LOG_WARN,
-                  "group \"%s\" continues from this node's replica; commands after log entry %llu are lost",
+                  "group \"%s\" continues from this node's replica; any commands after log entry %llu are lost",
                   group->name, (unsigned long long)last_index);
     return err;
 }
