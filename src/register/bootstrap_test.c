@@ -258,6 +258,29 @@ static void nodes_that_have_lost_only_their_registers_are_not_new(void **state)
     voting_close(&voting);
 }
 
+static int refuse_batch(cake_storage_t *storage, const cake_batch_t *batch)
+{
+    return CAKE_EIO;
+}
+
+/* The store saves the UUID of the new cluster, but the registers never save their voters. */
+static void a_node_that_crashes_while_forming_resumes_without_the_long_wait(void **state)
+{
+    voting_t voting;
+    make_new(&voting, 1, 1, 0);
+    start(&voting, 1);
+    while (voting.nodes[1].registers->acceptor_status.configuration.set == 0)
+        assert_true(cake__world_step(voting.cluster.world));
+    voting.nodes[1].refusing.ops.write = refuse_batch;
+    pass_ms(&voting, 500);
+    crash(&voting, 1);
+    voting.nodes[1].refusing.ops.write = write_or_refuse;
+    restart(&voting, 1);
+    assert_int_not_equal(state_of(&voting, 1).set, 0);
+    assert_serves(&voting, 1);
+    voting_close(&voting);
+}
+
 static void an_emptied_node_that_has_adopted_a_uuid_is_not_new(void **state)
 {
     voting_t voting;
@@ -306,6 +329,7 @@ int main(void)
         cmocka_unit_test(nodes_that_may_not_bootstrap_outlast_a_partition),
         cmocka_unit_test(a_member_that_is_still_opening_its_registers_is_awaited),
         cmocka_unit_test(nodes_that_have_lost_only_their_registers_are_not_new),
+        cmocka_unit_test(a_node_that_crashes_while_forming_resumes_without_the_long_wait),
         cmocka_unit_test(an_emptied_node_that_has_adopted_a_uuid_is_not_new),
         cmocka_unit_test(restored_stores_continue_although_bootstrapping_is_forbidden),
     };

@@ -38,11 +38,13 @@ static founders_t find_founders(const cake_registers_t *registers)
     return founders;
 }
 
-/* A node that has belonged to a cluster may have lost only its registers, and may still be opening its groups. */
+/* A node that has belonged to a cluster may have lost only its registers, and may still be opening its groups. A node
+ * that has crashed while forming may have a UUID too, but its accepted configuration shows that it has lost nothing. */
 static bool is_empty(const cake_registers_t *registers)
 {
     const cake_store_t *store = registers->options.store;
-    return cake__identity(registers->node) == NULL && (store == NULL || !store->joining->was_replica);
+    return registers->was_forming ||
+           (cake__identity(registers->node) == NULL && (store == NULL || !store->joining->was_replica));
 }
 
 /* An isolated node waits until a client needs the registers. Nodes that a program starts one after the other therefore

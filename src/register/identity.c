@@ -31,6 +31,8 @@ static bool is_of_client(cake_slice_t name)
 
 static int on_row(void *arg, const cake_row_t *row)
 {
+    cake_registers_t *registers = arg;
+    registers->was_forming = registers->acceptor_status.configuration.set == 0;
     return is_of_client(row->key) ? FOUND : 0;
 }
 
@@ -168,7 +170,7 @@ int cake__registers_load_identity(cake_registers_t *registers, const char *rows)
         return err;
     stored.is_derived &= registers->serving->disk.is_set_unchecked;
     const int found =
-        storage->ops->scan(storage, cake__slice_str(rows), &(cake_scan_t){.keys_only = true}, on_row, NULL);
+        storage->ops->scan(storage, cake__slice_str(rows), &(cake_scan_t){.keys_only = true}, on_row, registers);
     if (found != 0 && found != FOUND)
         return found;
     return cake__identity_load(registers->node, &ops, err == 0 ? &stored : NULL, found == FOUND);

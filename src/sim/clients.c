@@ -297,6 +297,7 @@ cake__op_t *cake__op_new(cake__trial_t *trial, cake__trial_node_t *node)
     op->center = (uint8_t)node->center;
     op->starts = node->starts;
     op->issued_ns = cake__world_now_ns(trial->world);
+    cake__needs_observe(trial);
     op->node_floor = cake__max_u64(node->write_floor, node->read_floor);
     trial->ops[trial->op_count++] = op;
     return op;

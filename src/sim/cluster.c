@@ -411,7 +411,10 @@ uint32_t cake__member_count(const cake__trial_t *trial)
 void cake__node_move(cake__trial_node_t *node)
 {
     cake_addr_t addr;
+    const cake__host_t *former = node->host;
     node->host = cake__world_add_host(node->trial->world);
+    if (former != NULL) /* A reply of the former host may still be on its way to a client. */
+        cake__host_inherit_faults(node->host, former);
     cake__host_addr(node->host, CAKE__TRIAL_PORT, &addr);
     cake_addr_format(&addr, node->address);
 }

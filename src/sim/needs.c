@@ -78,13 +78,30 @@ static unsigned tolerated_failures(const cake__trial_t *trial, cake_consistency_
     return level == CAKE_ALL || (level != CAKE_QUORUM && trial->plan.data_centers > 1) ? 0 : others / 2;
 }
 
+void cake__needs_observe(const cake__trial_t *trial)
+{
+    const uint64_t now_ns = cake__world_now_ns(trial->world);
+    CAKE__MEMBERS_FOR_EACH(node, trial)
+    {
+        if (node->state != CAKE__IS_UP || cake__scene_does_count(node))
+            continue;
+        node->catching_up_ns = now_ns;
+        node->outside_ns = cake__join_is_outside(node->store) ? now_ns : node->outside_ns;
+    }
+}
+
+static bool is_since(uint64_t seen_ns, uint64_t sent_ns)
+{
+    return seen_ns != 0 && seen_ns >= sent_ns;
+}
+
 /* A node that has lost its disk or was removed does not count until it has caught up, for which it may need any other
  * node. That state is no fault in itself. */
-static bool is_any_catching_up(const cake__trial_t *trial)
+static bool was_any_catching_up(const cake__trial_t *trial, uint64_t sent_ns)
 {
     CAKE__MEMBERS_FOR_EACH(node, trial)
     {
-        if (node->state == CAKE__IS_UP && !cake__scene_does_count(node))
+        if ((node->state == CAKE__IS_UP && !cake__scene_does_count(node)) || is_since(node->catching_up_ns, sent_ns))
             return true;
     }
     return false;
@@ -95,13 +112,13 @@ cake__needs_t cake__needs_of_store(const cake__trial_node_t *node, uint64_t sent
 {
     const cake__trial_t *trial = node->trial;
     cake__needs_t needs = cake__needs_of_node(node, sent_ns);
-    if (node->state == CAKE__IS_UP && cake__join_is_outside(node->store)) {
+    if ((node->state == CAKE__IS_UP && cake__join_is_outside(node->store)) || is_since(node->outside_ns, sent_ns)) {
         needs.essential = all_nodes(trial);
     } else if (trial->shards != NULL) {
         needs.essential = replicas_of_shards(&needs, keyspace, key);
     } else if (level != CAKE_NONE) {
         needs.replicas = all_nodes(trial);
-        needs.tolerated = is_any_catching_up(trial) ? 0 : tolerated_failures(trial, level);
+        needs.tolerated = was_any_catching_up(trial, sent_ns) ? 0 : tolerated_failures(trial, level);
     }
     return needs;
 }

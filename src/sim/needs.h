@@ -35,6 +35,9 @@ void cake__role_assign(cake__role_t *role, uint64_t nodes, uint64_t now_ns);
 /* Returns the time that the cluster may need to resume its work after a fault has ended. */
 uint64_t cake__resumption_ns(const cake__trial_t *trial);
 
+/* Records which nodes are joining, when a request to the store begins. They may have joined before it fails. */
+void cake__needs_observe(const cake__trial_t *trial);
+
 cake__needs_t cake__needs_of_node(const cake__trial_node_t *node, uint64_t sent_ns);
 cake__needs_t cake__needs_of_call(const cake__trial_node_t *node, uint64_t sent_ns, uint16_t callee);
 /* In a run with shards, `keyspace` is the number of a cake__observed_space_t, and `key` may be CAKE__ANY_KEY. */

@@ -1,5 +1,7 @@
 /* Observes the clocks and the state of a node at both ends of a request (model.h). */
 #include "sim/model.h"
+
+#include "sim/needs.h"
 #include "store/replicas/features.h"
 
 /* The end of the faults sets every wall clock to the true time, which is one more jump. */
@@ -30,6 +32,7 @@ static void observe_wall_clocks(cake__span_t *span, const cake__trial_node_t *no
 
 void cake__span_begin(cake__span_t *span, const cake__trial_node_t *node, uint64_t event)
 {
+    cake__needs_observe(node->trial);
     *span = (cake__span_t){.node_id = node->id,
                            .starts = node->starts,
                            .asked_ns = cake__world_now_ns(node->trial->world),

@@ -100,6 +100,11 @@ static void a_node_that_catches_up_needs_all_replicas(void **state)
     assert_false(may_fail(fixture, CAKE_QUORUM));
     cake__host_pause(host_of(fixture, 2));
     assert_true(may_fail(fixture, CAKE_QUORUM));
+    cake__needs_observe(&fixture->trial);
+    fixture->settling.is_settled[CAKE__EVERYWHERE] = true;
+    assert_true(may_fail(fixture, CAKE_QUORUM));
+    cake__world_run_for(fixture->trial.world, 1);
+    assert_false(may_fail(fixture, CAKE_QUORUM));
 }
 
 static void a_fault_excuses_nothing_once_the_cluster_has_resumed(void **state)

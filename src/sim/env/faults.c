@@ -30,6 +30,11 @@ void cake__host_record_fault(cake__host_t *host, cake__fault_class_t fault)
     cake__sim_record_fault(host, host, fault, host->world->now_ns);
 }
 
+void cake__host_inherit_faults(cake__host_t *host, const cake__host_t *former)
+{
+    memcpy(host->fault_ends_ns, former->fault_ends_ns, sizeof host->fault_ends_ns);
+}
+
 bool cake__sim_strikes(cake__host_t *from, const cake__host_t *to, cake__draw_t draw, double rate,
                        cake__fault_class_t fault)
 {

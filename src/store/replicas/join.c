@@ -241,13 +241,10 @@ static void listen_for_survivors(cake_store_t *store)
 /* ---- the steps ----------------------------------------------------------------------------------------------------*/
 
 /* The wait for a settled replica begins when this node first finds an unsettled one, however late that is. The first
- * node of a cluster is unsettled for a moment, and a node that did not wait for it would get no base. A node that has
- * restarted while it was joining does not wait, because the other replicas may already need it to settle. */
+ * node of a cluster is unsettled for a moment, and a node that did not wait for it would get no base. */
 static bool has_patience(cake_store_t *store)
 {
     cake__joining_t *joining = store->joining;
-    if (joining->was_joining)
-        return false;
     if (joining->patience_ns == 0)
         joining->patience_ns = cake__deadline_ns(store->env, store->options.join_timeout_ms / JOIN_PATIENCE_PARTS);
     return cake__now_ns(store->env) < cake__min_u64(joining->patience_ns, joining->deadline_ns);
@@ -507,7 +504,6 @@ void cake__join_start(cake_store_t *store)
     store->joining->deadline_ns = cake__deadline_ns(store->env, store->options.join_timeout_ms);
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     store->joining->was_replica |= !store->is_alone && CAKE_CONTAINER_OF(link, cake__peer_t, link)->is_replica;
-    store->joining->was_joining = !store->is_joined && store->settling->own_stored % 2 == 1;
     if (store->is_joined)
         cake__registry_join(store);
     const bool is_single = starts_immediately(store);

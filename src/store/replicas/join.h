@@ -21,7 +21,6 @@ typedef struct cake__joining {
     bool is_declaring;         /* "joined" is on its way to the disk; nothing else happens until then */
     bool is_stored_alone;      /* The node is no longer alone, but has not stored that yet. */
     uint64_t patience_ns;      /* until then only a replica that is settled is joined by; 0: no wait has begun */
-    bool was_joining;          /* An earlier run has stored a length for this node, but has not joined. */
     bool was_replica;          /* The store was a replica among others before this run, so its node is not empty. */
     bool is_listening;         /* The store began without seeds in this run, and a survivor may still appear. */
     bool sees_new;             /* this node and all that it knows are new or alone */

@@ -25,7 +25,11 @@
  * always a replica.
  *
  * Meta "base/ID": the length u32 of the last replaced disk. It is written in one batch with "replica/ID". With this
- * prefix, store/found.c erases it together with the base, also in older versions. */
+ * prefix, store/found.c erases it together with the base, also in older versions.
+ *
+ * Meta "base.claim": the length u32 that this disk has drawn before it joined. The entry of this node cannot show that,
+ * because it may have the length of an earlier disk. Without the claim, a node that restarts while joining would count
+ * as another disk, and the replicas that need it to settle would wait for it while it waits for them. */
 
 #include "store/replicas/registry.h"
 
@@ -54,6 +58,7 @@
 #define URGENT_MS           10000u
 #define REPLICA_META        "replica/"
 #define REPLACED_META       "base/"
+#define CLAIM_META          "base.claim"
 #define META_VERSION        2u
 #define EXCHANGE_TIMEOUT_MS 5000u
 #define EXCHANGE_PAUSE_MS   10u /* between two with one peer; its next hail tells what still differs */
@@ -181,7 +186,7 @@ struct registration {
     forget_request_t *request; /* NULL: nobody waits for it */
     uint16_t node_id;
     uint32_t length;
-    /* The entry, for a peer its version and its replaced disk, and the base if that is not there yet. */
+    /* The batch has the entry, the claim or a peer's version and replaced disk, and the base if it is not stored yet. */
     cake_meta_write_t metas[4];
     char name[24], replaced_name[24];
     uint8_t value[96], replaced[4];
@@ -265,6 +270,9 @@ static registration_t *store_entry(cake_store_t *store, uint16_t node_id, cake__
         peer->stored_wall_ms = peer->heard_wall_ms;
         if (peer->settling.replaced != 0)
             add_replaced(registration, peer);
+    } else if (store->settling->is_claimed && !store->is_joined) {
+        registration->metas[registration->task.meta_count++] =
+            (cake_meta_write_t){cake__slice_str(CLAIM_META), cake__slice(registration->value + 9, 4)};
     }
     if (has_base)
         registration->metas[registration->task.meta_count++] = registration->base.write;
@@ -294,8 +302,16 @@ void cake__registry_store(cake__peer_t *peer)
 
 typedef struct {
     cake_store_t *store;
+    uint32_t claim;
     int err;
 } loading_t;
+
+static int on_claim(void *loading, cake_slice_t name, cake_slice_t value)
+{
+    if (value.len == sizeof(uint32_t))
+        ((loading_t *)loading)->claim = (uint32_t)cake__load_le(value.data, sizeof(uint32_t));
+    return 0;
+}
 
 /* Returns 0 if the name has no valid id after the prefix. */
 static uint16_t id_in(cake_slice_t name, const char *prefix)
@@ -321,7 +337,8 @@ static int on_entry(void *arg, cake_slice_t name, cake_slice_t value)
         cake_slice_t data_center = cake__slice(at + head, value.len - head);
         bool is_same_place = cake__slice_equal(data_center, cake__slice_str(cake_node_data_center(store->node)));
         store->settling->own_length = store->settling->own_stored = length;
-        store->settling->is_claimed = store->is_joined && !store->is_alone && is_replica(length) && is_same_place;
+        const bool is_own = store->is_joined ? !store->is_alone : length == loading->claim;
+        store->settling->is_claimed = is_own && is_replica(length) && is_same_place;
         store->settling->registry += hash_of(node_id, length);
         return 0;
     }
@@ -359,7 +376,9 @@ static int on_replaced(void *store, cake_slice_t name, cake_slice_t value)
 int cake__registry_load(cake_store_t *store)
 {
     loading_t loading = {.store = store};
-    int err = store->storage->ops->metas(store->storage, 0, cake__slice_str(REPLICA_META), on_entry, &loading);
+    int err = store->storage->ops->metas(store->storage, 0, cake__slice_str(CLAIM_META), on_claim, &loading);
+    if (err == 0)
+        err = store->storage->ops->metas(store->storage, 0, cake__slice_str(REPLICA_META), on_entry, &loading);
     if (loading.err != 0 || err != 0)
         return loading.err != 0 ? loading.err : err;
     store->settling->stored_registry = store->settling->registry;

@@ -177,6 +177,7 @@ static void a_node_that_restarts_while_joining_does_not_wait_for_a_settled_repli
     cluster_add(&cluster);
     start_with_new_disk(&cluster, 2, &disk, "joined", 0);
     cake__world_run_for(cluster.world, 2 * SECOND_NS);
+    const uint32_t length = cluster.members[2].store->settling->own_length;
     cluster_crash(&cluster, 2);
     disk.name = "none";
     cluster_add(&cluster);
@@ -186,6 +187,7 @@ static void a_node_that_restarts_while_joining_does_not_wait_for_a_settled_repli
     cluster_start(&cluster, 2);
     cake__world_run_for(cluster.world, 2 * SECOND_NS);
     assert_int_equal(put_text(&cluster, 2, "k", "v", CAKE_ALL), 0);
+    assert_int_equal(cluster.members[2].store->settling->own_length, length);
     cluster_close(&cluster);
 }
 
