@@ -8,14 +8,14 @@
 #   libdatacake-sim       sim simenv             needs libdatacake and libdatacake-sqlite
 #
 # Each comes as a shared library, a static library, a pkg-config file and a component of the CMake package. The shared
-# ones export cake_* only, not cake__* (cmake/exports.map).
+# ones export cake_*, and libdatacake also the few cake__* functions that libdatacake-instance calls (cmake/exports.map).
 #
 # Programs outside of this tree link these libraries. Programs in it (apps, tests, benchmarks, examples, fuzz targets)
 # link cake_all, the static libraries of the layers: so tests can reach internals, and programs run without an
 # installation. scripts/check also builds examples against the installed libraries.
 #
-# A library that needs libdatacake has its own hidden copy of the internal cake__* code that it uses. This is safe
-# because no layer has mutable globals, which scripts/tidy checks.
+# The backends and libdatacake-instance have hidden copies of the helpers that they use from base, disk and storage, and
+# libdatacake-sim has a copy of the core. This is safe because no layer has mutable globals, which scripts/tidy checks.
 
 set(CAKE_ABI 0) # raise when a public symbol or struct changes in a way that breaks programs built before
 
@@ -32,7 +32,8 @@ function(cake_library name)
     set(component core)
   endif()
 
-  set(map ${PROJECT_SOURCE_DIR}/cmake/exports.map)
+  set(map ${PROJECT_BINARY_DIR}/exports.map)
+  configure_file(${PROJECT_SOURCE_DIR}/cmake/exports.map ${map} @ONLY)
   add_library(lib${name} SHARED ${objects})
   add_library(lib${name}-static STATIC ${objects})
   set_target_properties(lib${name} PROPERTIES OUTPUT_NAME ${name} EXPORT_NAME ${component}

@@ -42,12 +42,12 @@ int cake__cluster_settings_fetch(cake_channel_t *channel, const char *uuid, cake
 int cake__cluster_settings_read_stored(cake_storage_t *registers, cake__settings_copy_fn fn, void *arg);
 
 /* Starts to follow the cluster. `changed` runs on the event loop thread whenever the node has a newer copy. */
-int cake__cluster_settings_open(cake_store_t *store, cake__settings_copy_t stored, cake_event_fn changed, void *arg,
-                                cake__cluster_settings_t **out);
+CAKE_API int cake__cluster_settings_open(cake_store_t *store, cake__settings_copy_t stored, cake_event_fn changed,
+                                         void *arg, cake__cluster_settings_t **out);
 /* Passes this node's newest copy to fn, which runs on the event loop thread. */
-int cake__cluster_settings_read(cake__cluster_settings_t *settings, cake__settings_copy_fn fn, void *arg);
+CAKE_API int cake__cluster_settings_read(cake__cluster_settings_t *settings, cake__settings_copy_fn fn, void *arg);
 /* Reports that this node has stored and applied the revision. */
-int cake__cluster_settings_confirm(cake__cluster_settings_t *settings, uint64_t revision);
+CAKE_API int cake__cluster_settings_confirm(cake__cluster_settings_t *settings, uint64_t revision);
 
 /* Replaces the body, if next.revision is still the newest revision, and waits until every live node has confirmed the
  * result. After an error, `why` has the reason. Returns 0 or one of these errors:
@@ -56,8 +56,8 @@ int cake__cluster_settings_confirm(cake__cluster_settings_t *settings, uint64_t 
  * - CAKE_ECONFLICT: There is a newer revision, and this node has it now.
  * - CAKE_EVERSION: A node runs a version that would ignore the settings.
  * - Any other error: Nothing has changed. */
-int cake__cluster_settings_write(cake__cluster_settings_t *settings, cake__settings_copy_t next,
-                                 char why[CAKE__CLUSTER_SETTINGS_WHY_TEXT]);
+CAKE_API int cake__cluster_settings_write(cake__cluster_settings_t *settings, cake__settings_copy_t next,
+                                          char why[CAKE__CLUSTER_SETTINGS_WHY_TEXT]);
 
 /* Checks that no node is too old for a write. Returns 0, CAKE_ECLOSED, or CAKE_EVERSION with the reason. */
 int cake__cluster_settings_check_versions(cake__cluster_settings_t *settings,
@@ -66,13 +66,13 @@ int cake__cluster_settings_check_versions(cake__cluster_settings_t *settings,
 /* A change starts again after CAKE_ECONFLICT, but must not overwrite a concurrent change of the same setting. Returns
  * true, with the reason, if the `current` value is neither the one that the change has `seen` nor the `wanted` one.
  * NULL stands for no value. */
-bool cake__setting_is_contested(const char *name, const char *seen, const char *current, const char *wanted,
-                                char why[CAKE__SETTINGS_REASON_TEXT]);
+CAKE_API bool cake__setting_is_contested(const char *name, const char *seen, const char *current, const char *wanted,
+                                         char why[CAKE__SETTINGS_REASON_TEXT]);
 
 /* Ends the writes and the calls of `changed`. Later calls return CAKE_ECLOSED. The settings may be NULL. */
-void cake__cluster_settings_stop(cake__cluster_settings_t *settings);
+CAKE_API void cake__cluster_settings_stop(cake__cluster_settings_t *settings);
 /* Frees the stopped settings, which may be NULL. Call this function before the store closes. */
-void cake__cluster_settings_free(cake__cluster_settings_t *settings);
+CAKE_API void cake__cluster_settings_free(cake__cluster_settings_t *settings);
 
 /* A program or a Redis client sends this request to a server (settings_request.h). */
 typedef struct cake__settings_request {
@@ -88,8 +88,8 @@ int cake__settings_read_request(cake_slice_t body, char *text, size_t size, cake
 
 /* Lets a server set a setting, or unset it if `value` is NULL. Sets *has_server, and does nothing if no server is up.
  * The call ends within a minute, however many servers it tries. After an error, `why` may have the reason. */
-int cake__cluster_settings_ask_servers(cake_store_t *store, const char *name, const char *value, bool *has_server,
-                                       char why[CAKE__SETTINGS_REASON_TEXT]);
+CAKE_API int cake__cluster_settings_ask_servers(cake_store_t *store, const char *name, const char *value,
+                                                bool *has_server, char why[CAKE__SETTINGS_REASON_TEXT]);
 
 /* These options of the store, the registers and the groups can change while the parts are open. */
 typedef struct cake__cluster_options {
@@ -102,7 +102,7 @@ typedef struct cake__cluster_options {
     cake__port_limits_t port; /* The next two functions ignore this member. */
 } cake__cluster_options_t;
 
-int cake__cluster_get_options(cake_node_t *node, cake__cluster_options_t *options);
-int cake__cluster_set_options(cake_node_t *node, cake__cluster_options_t options);
+CAKE_API int cake__cluster_get_options(cake_node_t *node, cake__cluster_options_t *options);
+CAKE_API int cake__cluster_set_options(cake_node_t *node, cake__cluster_options_t options);
 
 #endif

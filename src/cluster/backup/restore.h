@@ -7,11 +7,11 @@
 
 /* Works like cake_restore. `stream` is the ID of the backup's chunks, from cake_shard_check. The sharded keyspaces then
  * accept only those chunks. With the ID 0, they accept the chunks of any backup. */
-int cake__restore(const cake_restore_options_t *options, uint64_t stream, cake_cluster_outcome_t *outcome);
+CAKE_API int cake__restore(const cake_restore_options_t *options, uint64_t stream, cake_cluster_outcome_t *outcome);
 
 /* A new cluster starts without the cluster record. This function reads the operators' choices from that record, and
  * leaves both results unchanged if the backend has none. Returns 0, CAKE_ECORRUPT or an error of the backend. */
-int cake__read_stored_choices(cake_storage_t *registers, unsigned *voters, bool *is_paused);
+CAKE_API int cake__read_stored_choices(cake_storage_t *registers, unsigned *voters, bool *is_paused);
 
 typedef struct cake__copied_groups {
     /* The backend `wal` or `snapshots` is NULL if the backup lacks it. */
@@ -26,6 +26,6 @@ typedef struct cake__copied_groups {
 /* Calls on_omitted for each group that the registers of a backup name, but of which the backup has no replica. The
  * shards of the Redis databases are left to cake_redis_check_backup. Returns 0, or an error of
  * cake__registers_list_stored or of a backend. */
-int cake__find_omitted_groups(cake__copied_groups_t *groups);
+CAKE_API int cake__find_omitted_groups(cake__copied_groups_t *groups);
 
 #endif

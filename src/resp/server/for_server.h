@@ -79,16 +79,16 @@ typedef struct cake__redis_shared {
 /* A function of this type runs on the event loop thread. The strings are valid only during the call. */
 typedef void (*cake__redis_shared_fn)(const cake__redis_shared_t *setting, void *arg);
 /* Reports those settings as this node last saw them. The call blocks. Returns 0 or CAKE_ECLOSED. */
-int cake__redis_list_shared(cake_redis_t *redis, cake__redis_shared_fn fn, void *arg);
+CAKE_API int cake__redis_list_shared(cake_redis_t *redis, cake__redis_shared_fn fn, void *arg);
 
 /* Updates those settings on a node without a replica. The call blocks, but needs no majority. */
-void cake__redis_refresh_shared(cake_redis_t *redis);
+CAKE_API void cake__redis_refresh_shared(cake_redis_t *redis);
 /* Stores such a setting, or deletes the stored value if `value` is NULL. The call blocks. Returns 0, CAKE_ENOTFOUND if
  * the port has no consistent database or no such setting, or an error whose reason may be in `why`, which has
  * CAKE__SETTINGS_REASON_TEXT bytes. */
-int cake__redis_set_shared(cake_redis_t *redis, const char *name, const char *value, char *why);
+CAKE_API int cake__redis_set_shared(cake_redis_t *redis, const char *name, const char *value, char *why);
 /* Returns the Redis port of a node, or NULL. The call blocks. */
-cake_redis_t *cake__redis_find(cake_node_t *node);
+CAKE_API cake_redis_t *cake__redis_find(cake_node_t *node);
 
 /* Gives CONFIG the other cluster settings of the server. `pairs` has the name and the value of each setting, with a
  * zero byte after each string. The call blocks. Returns 0, CAKE_ENOMEM or CAKE_ECLOSED. */
@@ -115,11 +115,11 @@ typedef struct cake__redis_limits {
 int cake__redis_set_limits(cake_redis_t *redis, cake__redis_limits_t limits);
 
 /* Returns the script timeout with which the port was opened. Any thread may call this function. */
-uint64_t cake__redis_configured_script_timeout(const cake_redis_t *redis);
+CAKE_API uint64_t cake__redis_configured_script_timeout(const cake_redis_t *redis);
 
 /* Gives the port of an instance the limits that the cluster stores, in place of its options. The function runs on the
  * event loop thread, and does nothing if the node has no port or is no instance. */
-void cake__redis_follow_limits(cake_node_t *node);
+CAKE_API void cake__redis_follow_limits(cake_node_t *node);
 
 /* Returns how a member serves a database: "consistent", "consistent,sharded", "strong", or "data", which includes the
  * mode cache. Returns NULL if the member does not serve the database. Any thread may call this function. */

@@ -41,7 +41,7 @@ static inline bool cake__is_same_load(uint64_t fence, uint64_t other)
 
 /* Replaces the snapshots of a backup with ones that have load fences instead of the keys of the sharded databases.
  * *dbs receives the mask of those databases. The call blocks. After an error, the backend is unusable. */
-int cake__stored_databases_defer(cake_storage_t *snapshots, uint32_t *dbs);
+CAKE_API int cake__stored_databases_defer(cake_storage_t *snapshots, uint32_t *dbs);
 
 /* Computes the load fence of an unchanged backup, with the run 0. The call blocks. */
 int cake__stored_databases_fence(cake_storage_t *snapshots, uint64_t *fence);
