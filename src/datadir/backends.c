@@ -57,8 +57,12 @@ static int open_segments(const char *dir, const char *name, const cake_log_t *lo
         return cake_memory_open(storage);
     char path[PART_PATH_MAX];
     snprintf(path, sizeof path, "%s/%s", dir, name);
-    const cake_segments_options_t options = {
-        .size = sizeof options, .log = log, .caller_verifies_values = true, .open_previous = open_sqlite, .arg = &log};
+    const cake_segments_options_t options = {.size = sizeof options,
+                                             .log = log,
+                                             .caller_verifies_values = true,
+                                             .open_previous = open_sqlite,
+                                             .arg = &log,
+                                             .discards_damaged_batches = strcmp(name, CAKE__DATADIR_WAL) == 0};
     return cake_segments_open(path, &options, storage);
 }
 

@@ -122,6 +122,44 @@ static void no_flipped_bit_changes_the_data(void **state)
     assert_true(noticed > tried / 2);
 }
 
+static int read_mark(void *is_copy, cake_slice_t name, cake_slice_t value)
+{
+    *(bool *)is_copy = cake__slice_equal(value, cake__slice_str(CAKE_JOINED_IN_COPY));
+    return 0;
+}
+
+static void a_damaged_frame_is_discarded_on_request_and_leaves_a_copy(void **state)
+{
+    const sample_t *sample = *state;
+    const cake__segments_settings_t settings = {.given = {.log = &test_log, .discards_damaged_batches = true},
+                                                .segment_bytes = SMALL_SEGMENT_BYTES,
+                                                .has_no_thread = true};
+    const size_t last = sample->count - 1;
+    const struct {
+        size_t file;
+        uint64_t offset;
+    } frames[] = {{2, CAKE__SEGMENTS_HEADER_BYTES}, {last, sample->last_frames[0]}, {last, sample->last_frames[1]}};
+    char added[CAKE__PATH_MAX];
+    for (size_t i = 0; i < CAKE_COUNT_OF(frames) * 8; i++) {
+        cake_storage_t *storage;
+        bool is_copy = false;
+        flip(sample, frames[i / 8].file, frames[i / 8].offset + i % 8 * 4);
+        assert_int_equal(cake__segments_open(sample->dir.path, &settings, &storage), 0);
+        assert_non_null(strstr(cake__test_said, "discarded"));
+        cake__segments_path(sample->dir.path, cake__segments_of(storage)->last->number, added);
+        cake_storage_close(storage);
+
+        assert_int_equal(open_small(sample->dir.path, &storage), 0);
+        assert_int_equal(storage->ops->metas(storage, 0, cake__slice_str(CAKE_JOINED_META), read_mark, &is_copy), 0);
+        assert_true(is_copy);
+        assert_int_equal(crash_read_all(storage), 0);
+        assert_int_equal(crash_last(storage), BATCHES - (i / 8 == 2));
+        cake_storage_close(storage);
+        assert_int_equal(unlink(added), 0);
+        restore(sample);
+    }
+}
+
 static void truncated_and_missing_segments_are_damage(void **state)
 {
     const sample_t *sample = *state;
@@ -228,6 +266,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         TEST(no_flipped_bit_changes_the_data),
+        TEST(a_damaged_frame_is_discarded_on_request_and_leaves_a_copy),
         TEST(truncated_and_missing_segments_are_damage),
         TEST(a_segment_is_valid_only_in_its_own_place),
         TEST(only_the_last_frame_can_be_torn),

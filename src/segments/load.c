@@ -18,6 +18,7 @@ typedef struct {
     uint64_t first; /* The segments from this one on are required. */
     cake__segments_window_t frames;
     cake__segments_window_t values;
+    cake__buf_t *gaps;
 } loader_t;
 
 /* Returns CAKE_ENOTFOUND if the file is missing, and CAKE_ECORRUPT if it is invalid. */
@@ -109,8 +110,8 @@ static int replay(loader_t *loader, cake__segment_file_t *file, uint64_t trusted
     }
 }
 
-/* Returns 0 if a valid frame starts after file->end, and CAKE_ENOTFOUND otherwise. */
-static int find_later_frame(loader_t *loader, const cake__segment_file_t *file, uint64_t size)
+/* Finds the offset of the first valid frame after file->end, or returns CAKE_ENOTFOUND. */
+static int find_later_frame(loader_t *loader, const cake__segment_file_t *file, uint64_t size, uint64_t *found)
 {
     for (uint64_t offset = file->end + 1; offset + CAKE__SEGMENTS_FRAME_BYTES <= size; offset += SEARCH_BYTES) {
         cake_slice_t piece;
@@ -122,12 +123,29 @@ static int find_later_frame(loader_t *loader, const cake__segment_file_t *file, 
         while ((at = memmem(at, len - (size_t)(at - start), CAKE__SEGMENTS_FRAME_MAGIC, CAKE__SEGMENTS_MAGIC_BYTES)) !=
                NULL) {
             cake__segments_frame_t frame;
-            err = cake__segments_view_frame(&loader->frames, file, offset + (uint64_t)(at++ - start), size, &frame);
+            *found = offset + (uint64_t)(at++ - start);
+            err = cake__segments_view_frame(&loader->frames, file, *found, size, &frame);
             if (err != CAKE_ENOTFOUND)
                 return err;
         }
     }
     return CAKE_ENOTFOUND;
+}
+
+/* Advances over the damaged frames at file->end. Returns CAKE_ENOTFOUND if the rest of the file is not damage. */
+static int skip_gap(loader_t *loader, cake__segment_file_t *file, uint64_t trusted, uint64_t limit)
+{
+    cake__segments_gap_t gap = {file->number, file->end, 0};
+    const int err = find_later_frame(loader, file, limit, &gap.end);
+    if (err == CAKE_ENOTFOUND && file->end < trusted)
+        gap.end = trusted;
+    else if (err != 0)
+        return err;
+    if (loader->gaps == NULL)
+        return cake__segments_report(loader->segments, file->number, "an acknowledged write is invalid", file->end);
+    cake__put_bytes(loader->gaps, &gap, sizeof gap);
+    file->end = gap.end;
+    return loader->gaps->err;
 }
 
 static int load_file(loader_t *loader, cake__segment_file_t *file)
@@ -146,12 +164,9 @@ static int load_file(loader_t *loader, cake__segment_file_t *file)
     if (size < trusted)
         return cake__segments_report(loader->segments, file->number, "the file is truncated", size);
     loader->segments->appender.is_in_doubt = false;
-    err = replay(loader, file, trusted, file->next != NULL ? trusted : size);
-    if (err != 0 || (file->next != NULL && file->end == trusted))
-        return err;
-    err = file->end < trusted ? 0 : find_later_frame(loader, file, size);
-    if (err == 0)
-        return cake__segments_report(loader->segments, file->number, "an acknowledged write is invalid", file->end);
+    const uint64_t limit = file->next != NULL ? trusted : size;
+    while (err == 0 && (err = replay(loader, file, trusted, limit)) == 0)
+        err = skip_gap(loader, file, trusted, limit);
     return err == CAKE_ENOTFOUND ? 0 : err;
 }
 
@@ -183,9 +198,10 @@ static int check_position(const cake__segments_t *segments, int err)
 }
 
 /* The position is read first, because another process may be writing. */
-int cake__segments_load(cake__segments_t *segments)
+int cake__segments_load(cake__segments_t *segments, cake__buf_t *gaps)
 {
-    loader_t loader = {segments, .frames = cake__segments_window(segments), .values = cake__segments_window(segments)};
+    loader_t loader = {segments, .frames = cake__segments_window(segments), .values = cake__segments_window(segments),
+                       .gaps = gaps};
     cake__buf_t numbers = {.alloc = &segments->alloc};
     const int position_err = cake__segments_read_position(segments->dir, &loader.acknowledged);
     int err = cake__segments_list(segments->dir, &numbers);

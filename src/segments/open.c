@@ -169,12 +169,12 @@ static void remove_stray_segments(const cake__segments_t *segments)
     cake__buf_free(&list);
 }
 
-static int open_files(cake__segments_t *segments)
+static int open_files(cake__segments_t *segments, cake__buf_t *gaps)
 {
     const char *previous = cake__segments_find_previous(segments->dir);
     if (previous != NULL)
         return cake__dir_refuse_other(segments->dir, previous, &segments->log);
-    int err = cake__segments_load(segments);
+    int err = cake__segments_load(segments, segments->settings.given.discards_damaged_batches ? gaps : NULL);
     const bool is_new = err == CAKE_ENOTFOUND;
     if (is_new)
         err = cake__segments_create(segments);
@@ -188,6 +188,8 @@ static int open_files(cake__segments_t *segments)
         return err;
     remove_stray_segments(segments);
     err = cake__reserve_open(&segments->appender.reserve, segments->dir, 0);
+    if (err == 0 && gaps->len > 0)
+        err = cake__segments_fill_gaps(segments, gaps);
     return err != 0 ? err : cake__segments_start_reclaimer(segments);
 }
 
@@ -201,8 +203,10 @@ int cake__segments_open(const char *dir, const cake__segments_settings_t *settin
     err = cake__dir_lock(dir, &segments->log, &segments->dir_lock);
     if (err == 0)
         err = set_dir(segments, segments->dir_lock.path);
+    cake__buf_t gaps = {.alloc = &segments->alloc};
     if (err == 0)
-        err = open_files(segments);
+        err = open_files(segments, &gaps);
+    cake__buf_free(&gaps);
     if (err == 0)
         *storage = &segments->base;
     else

@@ -8,7 +8,7 @@
  *      load.c       replaying the files           reclaim.c    deleting the first segment
  *      index.c      the locations of the rows     transfer.c   backups and migration
  *      window.c     reading frames and values     read.c       the reading half of cake_storage_ops_t
- *      directory.c  the names of the files
+ *      directory.c  the names of the files        gaps.c       discarding damaged frames
  *
  * Deleting only the first segment means that no record of an erasure is deleted before the row that it erases. */
 #ifndef CAKE_SEGMENTS_SEGMENTS_H
@@ -47,6 +47,11 @@ typedef struct __attribute__((packed)) cake__segments_location {
     uint32_t is_tombstone : 1;
     uint32_t sum;
 } cake__segments_location_t;
+
+/* A gap is a range of a segment that has only damaged frames. */
+typedef struct cake__segments_gap {
+    uint64_t number, offset, end;
+} cake__segments_gap_t;
 
 typedef struct cake__segments_settings {
     cake_segments_options_t given;
@@ -196,8 +201,9 @@ void cake__segments_locate(const cake__segments_t *segments, const cake__segment
 int cake__segments_apply(cake__segments_t *segments, cake__segment_file_t *file, const cake__segments_frame_t *frame);
 
 /* load.c */
-/* Replays the files without changing them. Returns CAKE_ENOTFOUND if the directory has never had a segment. */
-int cake__segments_load(cake__segments_t *segments);
+/* Replays the files without changing them. Returns CAKE_ENOTFOUND if the directory has never had a segment. Damaged
+ * frames cause CAKE_ECORRUPT if `gaps` is NULL, and are otherwise skipped and appended as cake__segments_gap_t. */
+int cake__segments_load(cake__segments_t *segments, cake__buf_t *gaps);
 int cake__segments_read_position(const char *dir, cake__segments_position_t *out);
 
 /* append.c. The functions are for the writer. */
@@ -215,6 +221,10 @@ void cake__segments_draft_clear(cake__segments_draft_t *draft);
 /* Appends the draft as a frame, syncs and applies it, and clears the draft in any case. */
 int cake__segments_commit(cake__segments_t *segments, uint64_t first, bool may_use_reserve);
 int cake__segments_write(cake_storage_t *storage, const cake_batch_t *batch);
+
+/* gaps.c */
+/* Marks a resumed backend as a copy, and then replaces each gap with a frame that changes nothing. */
+int cake__segments_fill_gaps(cake__segments_t *segments, const cake__buf_t *gaps);
 
 /* reclaim.c */
 /* Does the share of reclaiming that belongs to a write of this size. The writer calls the function. */

@@ -144,7 +144,7 @@ static int load_view(const char *dir, const cake_alloc_t *alloc, char message[ME
         message[0] = '\0';
         (void)cake__segments_read_position(dir, &before);
         int err = cake__segments_new(dir, &settings, view);
-        if (err != 0 || (err = cake__segments_load(*view)) == 0)
+        if (err != 0 || (err = cake__segments_load(*view, NULL)) == 0)
             return err;
         cake_storage_close(&(*view)->base);
         (void)cake__segments_read_position(dir, &after);

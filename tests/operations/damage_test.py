@@ -16,6 +16,7 @@ from support.redis_client import Client
 
 PATHS = ("/kv/books/a?consistency=quorum", "/registers/names/a")
 OLD, NEW = b"the old value" * 4000, b"the new value"
+FRAME_MAGIC = b"\xca\x4b\xe5\xf1"
 Damage = Callable[[bytes], bytes]
 
 
@@ -123,10 +124,11 @@ def test_damaged_logs_of_a_database_repair_each_other(cluster: Cluster) -> None:
     for node in nodes:
         node.kill()
     for node in nodes:
-        for value in values[10 * node.id], values[70 - 10 * node.id]:
+        for value, is_in_frame in (values[10 * node.id], False), (values[70 - 10 * node.id], True):
             path = find_log(node, value)
             data = path.read_bytes()
-            path.write_bytes(flip_bit(data, data.index(value)))
+            offset = data.index(value)
+            path.write_bytes(flip_bit(data, data.rindex(FRAME_MAGIC, 0, offset) + 4 if is_in_frame else offset))
         node.start(wait=False)
     for node in nodes:
         wait_for("the start", lambda node=node: is_serving(node) and node.status()["cluster"]["alive"] == 3)
