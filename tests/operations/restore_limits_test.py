@@ -76,12 +76,12 @@ def start_restore(node, *words):
 
 
 @contextlib.contextmanager
-def restore_until(node, backup, text):
-    """Replaces database 0 through a proxy, which holds back `text` and all that follows. Yields the command, and a
+def restore_until(node, backup, text, flags=("--replace",)):
+    """Restores database 0 through a proxy, which holds back `text` and all that follows. Yields the command, and a
     function that sends the held bytes."""
     with socket.create_server(("127.0.0.1", 0)) as listener, connect(node) as upstream:
         listener.settimeout(PATIENCE_S)
-        command = start_restore(node, backup, "--db=0", "--replace", f"--redis=127.0.0.1:{listener.getsockname()[1]}")
+        command = start_restore(node, backup, "--db=0", *flags, f"--redis=127.0.0.1:{listener.getsockname()[1]}")
 
         def relay(stop):
             """Returns the bytes from `stop` on, or nothing when the command has closed its connection."""
@@ -117,10 +117,25 @@ def test_an_interrupted_replacement_leaves_a_whole_collection(cluster: Cluster) 
         command.kill()
         command.wait()
         scratch, = cluster.dir.glob("datacake-restore-*")
-        assert start_restore(node, backup, "--db=0").wait() == 0 and scratch.exists(), "the child is still writing"
+        assert start_restore(node, backup, "--db=0").wait() == 5 and scratch.exists(), "the child is still writing"
         resume()
     assert client("SMEMBERS", "cart") == [b"saved"]
     wait_for("the removal", lambda: start_restore(node, backup, "--db=0").wait() == 0 and not scratch.exists())
+
+
+def test_a_repeated_restore_does_not_accept_an_incomplete_collection(cluster: Cluster) -> None:
+    node, backup = start(cluster, *REDIS, "--redis-db", "0=data"), cluster.dir / "backup"
+    client = Client(node)
+    assert client("RPUSH", "jobs", *(b"%05d" % number * 20 for number in range(20000)), "final job") == 20001
+    succeed(node.run("backup", backup))
+    assert client("DEL", "jobs") == 1
+    with restore_until(node, backup, b"final job", flags=()):
+        wait_for("a part of the list", lambda: client("LLEN", "jobs") > 0)
+    assert 0 < client("LLEN", "jobs") < 20001
+    assert start_restore(node, backup, "--db=0").wait() == 5
+    assert start_restore(node, backup, "--db=0", "--replace", "--match=jobs").wait() == 0
+    assert start_restore(node, backup, "--db=0").wait() == 0
+    assert client("LLEN", "jobs") == 20001 and not list(cluster.dir.glob("datacake-unfinished-*"))
 
 
 if __name__ == "__main__":

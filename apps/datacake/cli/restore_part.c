@@ -10,6 +10,7 @@
 #include "cli/restore_part.h"
 
 #include "backup/source.h"
+#include "cli/restore_journal.h"
 #include "client/ask.h"
 #include "common/clock.h"
 #include "common/lines.h"
@@ -40,6 +41,8 @@ typedef struct {
     uint64_t next_point_ms;             /* That point is old enough at this time. */
     progress_t *progress;       /* Only the load of a whole database has this member. No client can see its keys yet. */
     uint64_t missing, existing; /* These members count the keys of the current pass. */
+    uint64_t unfinished;        /* This many of the existing keys are in the journal, and would be kept. */
+    restore_journal_t journal;
 } restore_t;
 
 static const char *describe(const contents_t *contents, const char *keyspace, char out[TITLE_MAX])
@@ -67,20 +70,38 @@ static uint64_t count_writes(const restore_t *restore)
     return restore->missing + (restore->destination->replaces ? restore->existing : 0);
 }
 
-/* A collection can take several writes. A repeated restore would keep a part of one, because its key exists. */
-static int write_batch(const restore_t *restore)
+static bool takes_several_writes(const destination_t *destination, size_t index)
+{
+    const batch_key_t *key = &destination->batch.keys[index];
+    return !destination->has_atomic_keys && (key->type != CAKE_RDB_STRING || key->is_counter) &&
+           (!key->exists || destination->replaces);
+}
+
+static int record_batch(restore_t *restore, bool is_unfinished)
+{
+    const destination_t *destination = restore->destination;
+    for (size_t i = 0; i < destination->batch.count; i++) {
+        if (takes_several_writes(destination, i) &&
+            !journal_set(&restore->journal, &destination->batch, i, is_unfinished))
+            return fail(destination->args, EXIT_OTHER, "out of memory");
+    }
+    return journal_save(&restore->journal);
+}
+
+static int write_batch(restore_t *restore)
 {
     destination_t *destination = restore->destination;
-    const key_batch_t *batch = &destination->batch;
     if (restore->progress != NULL)
         return destination->ops->write(destination);
     job_allow_interruption(false);
-    const int status = destination->ops->write(destination);
-    for (size_t i = 0; status != 0 && !destination->has_atomic_keys && i < batch->count; i++) {
-        const batch_key_t *key = &batch->keys[i];
-        if ((key->type != CAKE_RDB_STRING || key->is_counter) && (!key->exists || destination->replaces))
-            print_key(stderr, "possibly incomplete:", batch, i);
+    int status = record_batch(restore, true);
+    if (status == 0 && (status = destination->ops->write(destination)) != 0) {
+        for (size_t i = 0; i < destination->batch.count; i++) {
+            if (takes_several_writes(destination, i))
+                print_key(stderr, "possibly incomplete:", &destination->batch, i);
+        }
     }
+    status = status != 0 ? status : record_batch(restore, false);
     job_allow_interruption(true);
     return status;
 }
@@ -134,6 +155,10 @@ static int finish_batch(restore_t *restore)
         if (!restore->is_writing && (!exists || destination->replaces) &&
             (shows_all || count_writes(restore) < SHOWN_MAX))
             print_key(stdout, exists ? "replace" : "create", batch, i);
+        if (!restore->is_writing && exists && !destination->replaces && journal_has(&restore->journal, batch, i)) {
+            print_key(stderr, "possibly incomplete:", batch, i);
+            restore->unfinished++;
+        }
         ++*(exists ? &restore->existing : &restore->missing);
     }
     if (restore->progress != NULL)
@@ -260,14 +285,18 @@ static int restore_keys(restore_t *restore, const cake__backup_info_t *info)
     int status = run_pass(restore, &restore->contents, false);
     if (status != 0)
         return fail(args, status, "nothing was changed");
+    if (restore->unfinished > 0)
+        return fail(args, EXIT_OTHER,
+                    "an interrupted restore may have left %s incomplete, so nothing was changed; first restore each of "
+                    "them with --replace --match KEY, or delete them; to keep them as they are, delete %s",
+                    phrase_count((int64_t)restore->unfinished, "key").text, restore->journal.path);
     if ((status = print_plan(restore, info)) != 0 || args_has(args, "dry-run"))
         return status;
     if (restore->destination->merges && !restore->destination->replaces && restore->next_point[0] == 0)
         fail(args, 0,
              "warning: a node is older than 0.6.0, so the restore can overwrite keys that clients create meanwhile");
     if (count_writes(restore) > 0 && (status = run_pass(restore, &restore->contents, true)) != 0)
-        return fail(args, status,
-                    "stopped after %s; run the command again, and restore any incomplete key with --replace",
+        return fail(args, status, "stopped after %s; run the command again",
                     phrase_count((int64_t)(count_writes(restore) - restore->destination->overtaken), "key").text);
     const uint64_t written = count_writes(restore) - restore->destination->overtaken;
     const uint64_t kept = restore->missing + restore->existing - written;
@@ -283,11 +312,14 @@ static int restore_in_child(const draft_job_t *job, cake__backup_info_t *info)
 {
     restore_t restore = *(const restore_t *)job;
     contents_t *contents = &restore.contents;
+    char title[TITLE_MAX];
     contents->job = &restore.job;
     job_allow_interruption(true);
     int status = contents_open(contents, info);
     status = status != 0 ? status : check_origin(&restore, info);
     status = status != 0 ? status : check_sharding(&restore);
+    if (status == 0)
+        status = journal_open(&restore.journal, job, restore.uuid, describe(contents, restore.target, title));
     if (status == 0 && contents->kind == PART_DATABASE)
         status = destination_open_database(job->args, contents->db, &restore.destination);
     else if (status == 0)
@@ -297,6 +329,7 @@ static int restore_in_child(const draft_job_t *job, cake__backup_info_t *info)
         restore.destination->replaces = args_has(job->args, "replace");
         status = restore_keys(&restore, info);
     }
+    json_decref(restore.journal.keys);
     destination_close(restore.destination);
     contents_close(contents);
     fflush(stdout);
