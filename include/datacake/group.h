@@ -278,7 +278,8 @@ typedef struct cake_group_member {
     bool is_voter;
     /* This member is true if the replica's node can exchange messages with the member. */
     bool is_reachable;
-    /* This is the number of log entries that the member lacks. Only the leader knows it; other nodes report 0. */
+    /* This is the number of log entries that the member lacks. Only the leader knows it; other nodes report 0. A
+     * damaged replica reports for itself how many entries it knows of after its first gap. */
     uint64_t lag;
 } cake_group_member_t;
 

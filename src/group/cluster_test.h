@@ -281,6 +281,15 @@ static inline void test_open(test_cluster_t *test, int count)
     assert_int_equal(cake_group_transfer(group_on(test, 1, "g"), 1), 0);
 }
 
+static inline void erase_row(test_cluster_t *test, int id, uint64_t number)
+{
+    uint8_t key[8];
+    cake__store_be(key, number, sizeof key);
+    const cake_write_t write = cake__group_row_write(CAKE__WAL, cake__slice(key, sizeof key), cake__slice(NULL, 0));
+    cake_storage_t *storage = test->nodes[id].wal.storage;
+    assert_int_equal(storage->ops->write(storage, &(cake_batch_t){.writes = &write, .write_count = 1}), 0);
+}
+
 static inline void test_close(test_cluster_t *test)
 {
     voting_close(&test->voting);

@@ -39,10 +39,25 @@ static void print_action(const char *action)
         printf("%*s  %s\n", LABEL_COLUMNS, "", colon + 2);
 }
 
-static void print_finding(const json_t *finding)
+static bool has_same_remedy(const json_t *a, const json_t *b)
 {
-    printf("%-*s%s\n", LABEL_COLUMNS, text_of(finding, "severity"), text_of(finding, "check"));
+    static const char *const members[] = {"severity", "check", "action", "is_of_outage"};
+    bool is_same = a != NULL && b != NULL;
+    for (size_t i = 0; is_same && i < sizeof members / sizeof *members; i++)
+        is_same = json_object_get(a, members[i]) == json_object_get(b, members[i]) ||
+                  json_equal(json_object_get(a, members[i]), json_object_get(b, members[i]));
+    return is_same;
+}
+
+/* Consecutive findings with the same remedy, such as those of many shards, share their heading and that remedy. */
+static void print_finding(const json_t *findings, size_t index)
+{
+    const json_t *finding = json_array_get(findings, index);
+    if (index == 0 || !has_same_remedy(json_array_get(findings, index - 1), finding))
+        printf("%-*s%s\n", LABEL_COLUMNS, text_of(finding, "severity"), text_of(finding, "check"));
     print_message(finding);
+    if (has_same_remedy(finding, json_array_get(findings, index + 1)))
+        return;
     print_action(text_of(finding, "action"));
     printf("\n");
 }
@@ -84,7 +99,7 @@ static void print_diagnosis(const json_t *diagnosis)
         print_outage(json_object_get(diagnosis, "outage"), findings);
     for (size_t i = 0; i < json_array_size(findings); i++) {
         if (!is_so(json_array_get(findings, i), "is_of_outage"))
-            print_finding(json_array_get(findings, i));
+            print_finding(findings, i);
     }
     for (size_t i = 0; i < json_array_size(nodes); i++) {
         const json_t *node = json_array_get(nodes, i);

@@ -54,7 +54,8 @@ static bool is_executed_kind(const char *kind)
     return strncmp(kind, CAKE__EXECUTED_KINDS, strlen(CAKE__EXECUTED_KINDS)) == 0;
 }
 
-static void check_voters(cake__assessment_t *assessment, const cake_group_state_t *state)
+/* Returns whether most voters have lost their data, which explains the errors of their replicas. */
+static bool check_voters(cake__assessment_t *assessment, const cake_group_state_t *state)
 {
     const cake_quorum_t quorum = cake_group_quorum(state);
     const unsigned members = cake__count_live_members(assessment->node);
@@ -63,7 +64,8 @@ static void check_voters(cake__assessment_t *assessment, const cake_group_state_
     find_missing(assessment->parts.groups, state, &down, &lost);
     cake__problem_t leaderless = {"group_no_leader", CAKE_SEVERITY_CRITICAL, .group = name, .nodes = &down};
     cake__problem_t fragile = {"group_redundancy", CAKE_SEVERITY_WARNING, .group = name, .nodes = &down};
-    if (lost.count > 0 && 2 * lost.count >= quorum.voters) {
+    const bool is_lost = lost.count > 0 && 2 * lost.count >= quorum.voters;
+    if (is_lost) {
         leaderless.nodes = &lost;
         cake__assessment_report(assessment, leaderless,
                                 "Group %s has no leader and is unavailable, because its data on %s is lost, damaged or "
@@ -104,6 +106,7 @@ static void check_voters(cake__assessment_t *assessment, const cake_group_state_
                                 follows_voters ? "--redis-db flags" : "state machine",
                                 follows_voters ? "" : " --group ", follows_voters ? "" : name);
     }
+    return is_lost;
 }
 
 /* A new replica has the group's first configuration until it has received the leader's snapshot or log. */
@@ -141,11 +144,12 @@ static void check_replica(const cake_group_state_t *state, void *arg)
     if (state->is_settling)
         return;
     check_lag(assessment, state);
-    if (!is_copying(group->replica))
-        check_voters(assessment, state);
+    const bool is_lost = !is_copying(group->replica) && check_voters(assessment, state);
     const bool blocks_port = cake__group_executor(group) != NULL && cake__replica_is_log_full(group->replica);
     const unsigned denied = (group->replica->failure != 0 && !awaits_program(group)) || blocks_port ? CAKE__UNREADY : 0;
-    if (state->err != 0)
+    const bool is_explained = is_lost && denied == 0 && group->replica->storage != CAKE__STORAGE_DAMAGED &&
+                              !cake__replica_is_active(group->replica);
+    if (state->err != 0 && !is_explained)
         cake__assessment_report(
             assessment,
             (cake__problem_t){"group_replica_error", CAKE_SEVERITY_WARNING, denied, state->err, state->name},

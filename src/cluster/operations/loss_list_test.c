@@ -64,21 +64,34 @@ static void a_token_outlasts_its_listing(void **state)
 static void a_confirmation_accepts_no_shorter_log(void **state)
 {
     test_cluster_t test = {0};
-    uint8_t key[8];
     open_with_data(&test, 3);
     add_until(&test, 1, count_on(&test, 1) + 3);
     wait_ms(&test, 1000);
     crash_nodes(&test, 2, 3);
     const recovery_run_t listing = recover(&test, 1, false, 0, CAKE_ECONFLICT, "would continue from node 1");
     const cake__raft_log_t *log = &group_on(&test, 1, "g")->replica->raft.log;
-    cake__store_be(key, cake__raft_log_at(log, log->last)->row, sizeof key);
+    const uint64_t row = cake__raft_log_at(log, log->last)->row;
     crash_node(&test, 1);
-    const cake_write_t write = cake__group_row_write(CAKE__WAL, cake__slice(key, sizeof key), cake__slice(NULL, 0));
-    cake_storage_t *storage = test.nodes[1].wal.storage;
-    assert_int_equal(storage->ops->write(storage, &(cake_batch_t){.writes = &write, .write_count = 1}), 0);
+    erase_row(&test, 1, row);
     restart_node(&test, 1);
     wait_ms(&test, SETTLE_MS);
     confirm_token(&test, 1, token_of(&listing), CAKE_ECONFLICT, "The confirmation is refused");
+    test_close(&test);
+}
+
+static void a_listing_counts_the_entries_after_a_gap(void **state)
+{
+    test_cluster_t test = {0};
+    open_with_data(&test, 3);
+    add_until(&test, 1, count_on(&test, 1) + 5);
+    wait_ms(&test, 1000);
+    const cake__raft_log_t *log = &group_on(&test, 1, "g")->replica->raft.log;
+    const uint64_t row = cake__raft_log_at(log, log->last - 3)->row;
+    crash_nodes(&test, 1, 3);
+    erase_row(&test, 1, row);
+    restart_node(&test, 1);
+    wait_ms(&test, DEATH_MS);
+    recover(&test, 1, false, 0, CAKE_ECONFLICT, "At least 4 entries would be lost");
     test_close(&test);
 }
 
@@ -88,6 +101,7 @@ int main(void)
         cmocka_unit_test(a_confirmation_accepts_no_loss_that_was_not_listed),
         cmocka_unit_test(a_token_outlasts_its_listing),
         cmocka_unit_test(a_confirmation_accepts_no_shorter_log),
+        cmocka_unit_test(a_listing_counts_the_entries_after_a_gap),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -151,6 +151,11 @@ static void describe_intent(cake__operation_t *operation, const cake__recovered_
                             " would be lost.",
                             group->name, newest->node_id, newest->last_index);
         explain_name(operation, group);
+        if (group->survey.latest.stranded_index > newest->last_index)
+            cake__operation_say(operation, 0,
+                                "  At least %" PRIu64 " entries would be lost, because no live node has supplied an "
+                                "intact copy of the first one. A node that is down may have that copy.",
+                                group->survey.latest.stranded_index - newest->last_index);
     } else if (need == CAKE__NEEDS_ERASURE) {
         cake__operation_say(operation, 0,
                             "The group \"%s\" has only replicas with missing or damaged snapshots. It would lose all "

@@ -1,14 +1,13 @@
+#include "group/log/row_batch.h"
 #include "group/replica.h"
 
-#define RECENT_SHARE  8u /* The recent log is this fraction of the log between two snapshots. */
-#define AHEAD_SHARE   2u /* A follower's unsent entries stay up to this fraction of the default for that log. */
-#define IDLE_BYTES    (16u << 10) /* An idle replica keeps at most this much of its log. */
-#define IDLE_MS       1000u
-#define HOLD_MS       2000u /* A listener asks again well within this time. */
-#define HOLD_BYTES    (16u << 20)
-#define REFETCH_ROWS  256u /* This limit and the next one keep the work of one refetch short. */
-#define REFETCH_BYTES (2u << 20)
-#define DAMAGE_MS     1000u
+#define RECENT_SHARE 8u          /* The recent log is this fraction of the log between two snapshots. */
+#define AHEAD_SHARE  2u          /* A follower's unsent entries stay up to this fraction of the default for that log. */
+#define IDLE_BYTES   (16u << 10) /* An idle replica keeps at most this much of its log. */
+#define IDLE_MS      1000u
+#define HOLD_MS      2000u /* A listener asks again well within this time. */
+#define HOLD_BYTES   (16u << 20)
+#define DAMAGE_MS    1000u
 
 /* A reader needs the entry `first`, and the later entries that begin within `bytes` of it. */
 typedef struct {
@@ -22,14 +21,9 @@ typedef struct {
 } readers_t;
 
 typedef struct {
-    cake_work_t work;
-    cake_groups_t *groups;
+    cake__row_batch_t batch; /* This member comes first. */
     uint64_t group_id; /* A replica of this group waits for the entry with this index, which is in the first row. */
     uint64_t index;
-    int err; /* The row after the last one that was read has failed with this error. */
-    size_t read_count;
-    size_t row_count;
-    cake__read_row_t rows[REFETCH_ROWS];
 } refetch_t;
 
 uint64_t cake__log_cache_recent_bytes(const cake_groups_t *groups)
@@ -183,30 +177,6 @@ static void evict_if_due(cake__group_replica_t *replica)
 
 /* ---- Refetching -------------------------------------------------------------------------------------------------- */
 
-int cake__log_cache_read_row(cake_storage_t *storage, cake__read_row_t *row)
-{
-    uint8_t bytes[8];
-    const cake_slice_t key = cake__slice(bytes, sizeof bytes);
-    cake__store_be(bytes, row->number, sizeof bytes);
-    const int err = storage->ops->get(storage, cake__slice_str(CAKE__WAL), key, &row->doc);
-    if (err != 0)
-        return err == CAKE_ENOTFOUND ? CAKE_ECORRUPT : err;
-    row->records = cake_doc_value(row->doc);
-    return cake__group_row_unseal(key, &row->records) ? 0 : CAKE_ECORRUPT;
-}
-
-/* This function runs on a lane. A row that is erased meanwhile has no evicted entry anymore. */
-static void run_refetch(void *arg)
-{
-    refetch_t *refetch = arg;
-    for (size_t bytes = 0; refetch->read_count < refetch->row_count && bytes < REFETCH_BYTES; refetch->read_count++) {
-        cake__read_row_t *row = &refetch->rows[refetch->read_count];
-        if ((refetch->err = cake__log_cache_read_row(refetch->groups->wal->storage, row)) != 0)
-            return;
-        bytes += row->records.len;
-    }
-}
-
 static bool is_evicted_to(const cake__group_replica_t *replica, uint64_t index, uint64_t row)
 {
     return cake__log_cache_find_evicted(replica, index - 1, index) != 0 &&
@@ -265,16 +235,16 @@ static void handle_failure(cake__group_replica_t *replica, uint64_t index, int e
 
 static void use_rows(const refetch_t *refetch)
 {
-    cake_groups_t *groups = refetch->groups;
-    for (size_t i = 0; i < refetch->read_count; i++)
-        cake__wal_visit_entries(groups, refetch->rows[i].number, refetch->rows[i].records, restore_entry, NULL);
+    const cake__row_batch_t *batch = &refetch->batch;
+    cake_groups_t *groups = batch->groups;
+    cake__row_batch_visit(batch, restore_entry, NULL);
     CAKE__GROUPS_FOR_EACH(group, groups)
     {
         cake__group_replica_t *replica = group->replica;
         if (replica == NULL || replica->residency.evicted <= replica->raft.log.base)
             continue;
-        if (group->id == refetch->group_id && is_evicted_to(replica, refetch->index, refetch->rows[0].number))
-            handle_failure(replica, refetch->index, refetch->read_count == 0 ? refetch->err : 0);
+        if (group->id == refetch->group_id && is_evicted_to(replica, refetch->index, batch->rows[0].number))
+            handle_failure(replica, refetch->index, batch->read_count == 0 ? batch->err : 0);
         cake__group_touch(group);
     }
 }
@@ -282,25 +252,13 @@ static void use_rows(const refetch_t *refetch)
 static void finish_refetch(void *arg)
 {
     refetch_t *refetch = arg;
-    cake_groups_t *groups = refetch->groups;
+    cake_groups_t *groups = refetch->batch.groups;
     groups->now_ns = cake__now_ns(groups->env);
     groups->wal->is_refetching = false;
-    groups->pending--;
     if (groups->phase < CAKE__GROUPS_CLOSING)
         use_rows(refetch);
-    for (size_t i = 0; i < refetch->row_count; i++)
-        cake_doc_free(refetch->rows[i].doc);
+    cake__row_batch_end(&refetch->batch);
     cake__free(groups->alloc, refetch);
-}
-
-/* A storage backend without concurrent reads allows only the lane of the log. */
-cake_lane_t *cake__log_cache_lane(const cake_groups_t *groups)
-{
-    cake__wal_t *wal = groups->wal;
-    if (wal->refetch_lane == NULL && (wal->storage->ops->flags & CAKE_STORAGE_CONCURRENT_READS) != 0 &&
-        groups->env->ops->lane_open(groups->env, "group-refetch", &wal->refetch_lane) != 0)
-        wal->refetch_lane = NULL;
-    return wal->refetch_lane != NULL ? wal->refetch_lane : wal->lane;
 }
 
 static void start_refetch(cake__group_replica_t *replica, uint64_t first)
@@ -313,20 +271,17 @@ static void start_refetch(cake__group_replica_t *replica, uint64_t first)
         replica->residency.retry_ns = cake__group_wake_after(replica->group, CAKE__GROUP_RETRY_MS);
         return;
     }
-    *refetch =
-        (refetch_t){{.run = run_refetch, .done = finish_refetch, .arg = refetch}, groups, replica->group->id, first};
-    for (uint64_t index = first; index <= log->last && refetch->row_count < REFETCH_ROWS; index++) {
+    *refetch = (refetch_t){{groups}, replica->group->id, first};
+    for (uint64_t index = first; index <= log->last; index++) {
         const cake__raft_entry_t *entry = cake__raft_log_at(log, index);
-        if (cake__raft_log_bytes(log, first - 1, index - 1) > REFETCH_BYTES || !is_needed(&readers, log, index))
+        if (cake__raft_log_bytes(log, first - 1, index - 1) > CAKE__ROW_BATCH_BYTES ||
+            !is_needed(&readers, log, index) ||
+            (cake__raft_is_evicted(entry) && !cake__row_batch_add(&refetch->batch, entry->row)))
             break;
-        if (cake__raft_is_evicted(entry) &&
-            (index == first || refetch->rows[refetch->row_count - 1].number != entry->row))
-            refetch->rows[refetch->row_count++].number = entry->row;
     }
     cake__groups_expect_copies(groups, cake__raft_log_at(log, first)->data.len);
     groups->wal->is_refetching = true;
-    groups->pending++;
-    groups->env->ops->lane_submit(cake__log_cache_lane(groups), &refetch->work);
+    cake__row_batch_submit(&refetch->batch, finish_refetch);
 }
 
 void cake__log_cache_advance(cake__group_replica_t *replica)

@@ -35,15 +35,4 @@ bool cake__log_cache_hold(cake__group_replica_t *replica, uint64_t index);
 /* Evicts the entries that no reader needs, and starts a refetch for a reader that waits. */
 void cake__log_cache_advance(cake__group_replica_t *replica);
 
-typedef struct cake__read_row {
-    uint64_t number;
-    cake_doc_t *doc; /* The caller frees the document, even after an error. */
-    cake_slice_t records;
-} cake__read_row_t;
-
-/* Returns the lane on which cake__log_cache_read_row may run. */
-cake_lane_t *cake__log_cache_lane(const cake_groups_t *groups);
-/* Reads the row with the given number. Returns CAKE_ECORRUPT if that row is missing or damaged. */
-int cake__log_cache_read_row(cake_storage_t *storage, cake__read_row_t *row);
-
 #endif

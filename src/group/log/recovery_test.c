@@ -356,15 +356,6 @@ static void a_rescue_continues_from_a_copy(void **state)
     test_close(&test);
 }
 
-static void erase_row(test_cluster_t *test, int id, uint64_t number)
-{
-    uint8_t key[8];
-    cake__store_be(key, number, sizeof key);
-    const cake_write_t write = cake__group_row_write(CAKE__WAL, cake__slice(key, sizeof key), cake__slice(NULL, 0));
-    cake_storage_t *storage = test->nodes[id].wal.storage;
-    assert_int_equal(storage->ops->write(storage, &(cake_batch_t){.writes = &write, .write_count = 1}), 0);
-}
-
 /* A gap has the form {node, command}. The log of that node loses the row with that command. All nodes are down then. */
 static void damage_logs(test_cluster_t *test, const int gaps[][2], size_t gap_count)
 {

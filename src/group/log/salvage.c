@@ -1,10 +1,9 @@
-/* salvage.c implements salvage.h. */
+/* salvage.c keeps the stranded entries of a damaged log, serves them, and fetches the entries of the gaps. */
+#include "group/log/row_batch.h"
 #include "group/replica.h"
 #include "node/fanout.h"
 #include "raft/message.h"
 
-#define READ_ROWS       256u /* This limit and the next one keep a reply small. */
-#define READ_BYTES      (2u << 20)
 #define REPLY_BYTES_MAX (60u << 20)         /* A larger reply could exceed the limit of a message. */
 #define GROWTH_BYTES    (UINT64_C(1) << 30) /* Other groups may write this much behind the rows of the runs. */
 
@@ -105,12 +104,19 @@ bool cake__salvage_keeps_rows(cake__group_replica_t *replica)
     return false;
 }
 
+uint64_t cake__salvage_stranded(const cake__group_replica_t *replica)
+{
+    const cake__log_salvage_t *salvage = replica->salvage;
+    const uint64_t last = salvage != NULL && salvage->run_count > 0 ? salvage->runs[salvage->run_count - 1].last : 0;
+    return last - cake__min_u64(last, replica->raft.log.last);
+}
+
 static size_t count_runs(const cake__group_replica_t *replica)
 {
     return replica->salvage != NULL ? replica->salvage->run_count : 0;
 }
 
-/* Returns the latest run that continues after `end`, or else the regular log, or NULL. The entries after *until are not
+/* Returns the latest run that continues after `end`, or else the Raft log, or NULL. The entries after *until are not
  * wanted, or a later run may replace them. */
 static const cake__raft_log_t *find_run(const cake__group_replica_t *replica, log_end_t end, uint64_t *until)
 {
@@ -134,29 +140,13 @@ static const cake__raft_log_t *find_run(const cake__group_replica_t *replica, lo
 typedef void (*read_fn)(int err, cake_slice_t reply, void *arg);
 
 typedef struct {
-    cake_work_t work;
-    cake_groups_t *groups;
-    log_end_t end; /* This member advances with each encoded entry. */
+    cake__row_batch_t batch; /* This member comes first. */
+    log_end_t end;           /* This member advances with each encoded entry. */
     uint64_t until;
     read_fn done;
     void *arg;
     cake__buf_t reply;
-    int err; /* The row after the last one that was read has failed with this error. */
-    size_t read_count;
-    size_t row_count;
-    cake__read_row_t rows[READ_ROWS];
 } read_t;
-
-/* This function runs on a lane. */
-static void read_rows(void *arg)
-{
-    read_t *read = arg;
-    for (size_t bytes = 0; read->read_count < read->row_count && bytes < READ_BYTES; read->read_count++) {
-        if ((read->err = cake__log_cache_read_row(read->groups->wal->storage, &read->rows[read->read_count])) != 0)
-            return;
-        bytes += read->rows[read->read_count].records.len;
-    }
-}
 
 /* A row can also have entries that a later row has replaced. */
 static void encode_entry(cake__group_replica_t *replica, uint64_t index, const cake__raft_entry_t *entry, void *arg)
@@ -164,7 +154,7 @@ static void encode_entry(cake__group_replica_t *replica, uint64_t index, const c
     read_t *read = arg;
     uint64_t until;
     if (replica->group->id != read->end.group_id || index != read->end.index + 1 || index > read->until ||
-        read->reply.len >= READ_BYTES)
+        read->reply.len >= CAKE__ROW_BATCH_BYTES)
         return;
     const cake__raft_log_t *run = find_run(replica, read->end, &until);
     if (run == NULL || cake__raft_log_at(run, index)->row != entry->row)
@@ -177,17 +167,14 @@ static void encode_entry(cake__group_replica_t *replica, uint64_t index, const c
 static void finish_read(void *arg)
 {
     read_t *read = arg;
-    cake_groups_t *groups = read->groups;
+    cake_groups_t *groups = read->batch.groups;
     const uint64_t after = read->end.index;
-    for (size_t i = 0; i < read->read_count && find_replica(groups, read->end.group_id) != NULL; i++)
-        cake__wal_visit_entries(groups, read->rows[i].number, read->rows[i].records, encode_entry, read);
-    const int failure = read->err == 0 || read->err == CAKE_ECORRUPT ? CAKE_ENOTFOUND : read->err;
+    cake__row_batch_visit(&read->batch, encode_entry, read);
+    const int failure = read->batch.err == 0 || read->batch.err == CAKE_ECORRUPT ? CAKE_ENOTFOUND : read->batch.err;
     read->done(read->end.index == after ? failure : read->reply.err, cake__buf_slice(&read->reply), read->arg);
-    for (size_t i = 0; i < read->row_count; i++)
-        cake_doc_free(read->rows[i].doc);
+    cake__row_batch_end(&read->batch);
     cake__buf_free(&read->reply);
     cake__free(groups->alloc, read);
-    groups->pending--;
 }
 
 /* Returns 0, after which `done` runs once, or else CAKE_ENOTFOUND or CAKE_ENOMEM. */
@@ -199,19 +186,17 @@ static int start_read(cake_groups_t *groups, log_end_t end, read_fn done, void *
     read_t *read = run == NULL ? NULL : cake__malloc(groups->alloc, sizeof *read);
     if (read == NULL)
         return run == NULL ? CAKE_ENOTFOUND : CAKE_ENOMEM;
-    *read = (read_t){{.run = read_rows, .done = finish_read, .arg = read}, groups, end, until, done, arg};
+    *read = (read_t){{groups}, end, until, done, arg};
     const cake__raft_log_t *latest =
         count_runs(replica) > 0 ? &replica->salvage->runs[count_runs(replica) - 1] : &replica->raft.log;
     read->reply.alloc = groups->alloc;
     cake__put_varint(&read->reply, cake__raft_log_term(latest, latest->last));
     cake__put_varint(&read->reply, latest->last);
-    for (uint64_t index = end.index + 1; index <= until && read->row_count < READ_ROWS; index++) {
-        const uint64_t row = cake__raft_log_at(run, index)->row;
-        if (read->row_count == 0 || read->rows[read->row_count - 1].number != row)
-            read->rows[read->row_count++].number = row;
+    for (uint64_t index = end.index + 1; index <= until; index++) {
+        if (!cake__row_batch_add(&read->batch, cake__raft_log_at(run, index)->row))
+            break;
     }
-    groups->pending++;
-    groups->env->ops->lane_submit(cake__log_cache_lane(groups), &read->work);
+    cake__row_batch_submit(&read->batch, finish_read);
     return 0;
 }
 

@@ -9,7 +9,7 @@
  * asks all nodes for the entries that follow the index and term of its last entry. By the log matching property, some
  * leader has had the longer log. A replica never replaces an entry in this way.
  *
- * A node also serves its regular log, but only to fill a gap, or if its damaged snapshot excludes it from a rescue.
+ * A node also serves the entries before its first gap, but only to fill a gap, or if its damaged snapshot excludes it from a rescue.
  *
  *      request   group ID u64, index, term, the index at which the next run of the requester continues or 0
  *      reply     the term and the index of the latest entry that the node has, entries
@@ -44,6 +44,8 @@ void cake__salvage_prune(cake__group_replica_t *replica);
 uint64_t cake__salvage_first_row(const cake__group_replica_t *replica);
 /* Returns whether the runs still pin their rows. Runs that have pinned too many later rows are dropped. */
 bool cake__salvage_keeps_rows(cake__group_replica_t *replica);
+/* Returns by how many entries the latest run is ahead of the log. */
+uint64_t cake__salvage_stranded(const cake__group_replica_t *replica);
 void cake__salvage_free(cake__group_replica_t *replica);
 
 /* Makes the replica fetch entries until no node has further ones. Without memory, the call has no effect. */

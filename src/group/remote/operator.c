@@ -126,6 +126,8 @@ static cake_group_state_t describe_replica(const cake__group_replica_t *replica,
         if (cake__replica_leads(replica))
             state.members[i].lag =
                 raft->log.last - (id == raft->self ? raft->log.stable : raft->leading->progress[i].match);
+        else if (id == raft->self)
+            state.members[i].lag = cake__salvage_stranded(replica);
     }
     return state;
 }

@@ -63,6 +63,10 @@ static void add_replica(cake__surveyed_group_t *group, const cake__survey_terms_
                                               .commit_index = state->commit_index};
     group->has_backed_leader |= state->leader == node_id && 2 * count_voters(state, true) > replica.voter_count;
     group->healthy_count += replica.is_healthy && replica.last_index != 0;
+    for (size_t i = 0; state->leader == 0 && i < state->member_count; i++) {
+        if (state->members[i].lag > 0 && state->last_index + state->members[i].lag > group->stranded_index)
+            group->stranded_index = state->last_index + state->members[i].lag;
+    }
     if (group->informed.node_id == 0 || is_better_informed(&replica, &group->informed))
         group->informed = replica;
     if (cake__report_shows_damage(state))

@@ -49,8 +49,9 @@ typedef struct cake__surveyed_group {
     bool has_rivals;                   /* The replicas belong to more than one group. */
     uint16_t old_leader;               /* This leader runs version 0.3.0, and does not report the ID of its group. */
     unsigned leader_count;
-    bool has_backed_leader; /* A leader has reported that it reaches a majority of its voters. */
-    unsigned healthy_count; /* This many replicas are healthy, and have a log. */
+    bool has_backed_leader;  /* A leader has reported that it reaches a majority of its voters. */
+    uint64_t stranded_index; /* A damaged log has entries up to this index after a gap, unless it is 0. */
+    unsigned healthy_count;  /* This many replicas are healthy, and have a log. */
 } cake__surveyed_group_t;
 
 /* A survey begins as all zeros. A node ID of 0 means that there is no such node. */
