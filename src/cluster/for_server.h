@@ -105,4 +105,7 @@ typedef struct cake__cluster_options {
 CAKE_API int cake__cluster_get_options(cake_node_t *node, cake__cluster_options_t *options);
 CAKE_API int cake__cluster_set_options(cake_node_t *node, cake__cluster_options_t options);
 
+/* Ends the preparation of a node whose parts are all open (datadir/start.h). After an error, the node must stop. */
+CAKE_API int cake__cluster_admit_peers(cake_node_t *node);
+
 #endif

@@ -215,7 +215,8 @@ static int open_parts(opening_t *opening)
     instance->log = opening->start.node.log != NULL ? *opening->start.node.log : cake__log_default;
     int err = instance->has_directory ? open_directory(opening) : 0;
     err = err != 0 ? err : run_start(opening);
-    return err != 0 ? err : follow_settings(opening);
+    err = err != 0 ? err : follow_settings(opening);
+    return err != 0 ? err : explain(opening, "store", cake__cluster_admit_peers(instance->parts.node));
 }
 
 int cake_instance_open(const cake_instance_options_t *options, cake_instance_t **instance,

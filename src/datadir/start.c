@@ -2,6 +2,7 @@
 
 #include "base/base.h"
 #include "datadir/place.h"
+#include "node/node.h"
 
 #include <stdio.h>
 
@@ -100,8 +101,10 @@ int cake__start_node(cake__start_t *start)
         return err;
     start->step = CAKE__START_NODE;
     err = cake_node_start(&start->node, &start->parts.node);
-    if (err == 0 && start->on_node != NULL)
-        err = start->on_node(start->arg);
+    if (err != 0)
+        return err;
+    start->parts.node->is_preparing = true;
+    err = start->on_node != NULL ? start->on_node(start->arg) : 0;
     if (err == 0 && start->directory != NULL)
         err = open_existing_backends(start);
     if (err != 0 || (err = open_store(start)) != 0)

@@ -2,8 +2,9 @@
  *
  *   backend of the store ─▶ node ─▶ existing backends of the registers and groups ─▶ store ─▶ registers ─▶ groups
  *
- * An operator erases a directory that the node refuses as damaged. All existing files are therefore checked before the
- * store opens, because the store acknowledges the writes of other nodes from then on. */
+ * An operator erases a directory that the node refuses as damaged, so such a node must not have acknowledged anything.
+ * The node is therefore *preparing* until its caller has opened the remaining parts, applied the settings, and called
+ * cake__cluster_admit_peers. A preparing node gossips, so that a slow start causes no replacement. */
 #ifndef CAKE_DATADIR_START_H
 #define CAKE_DATADIR_START_H
 

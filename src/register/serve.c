@@ -233,7 +233,7 @@ int cake__serve(cake_registers_t *registers, cake__way_t way, const cake__regist
                 cake__answers_fn done, void *arg)
 {
     cake__register_lane_t *lane = way == CAKE__WAY_READ ? &registers->serving->reader : &registers->serving->writer;
-    if (registers->is_stopping || lane->waiting_bytes > WAITING_BYTES)
+    if (registers->is_stopping || registers->node->is_preparing || lane->waiting_bytes > WAITING_BYTES)
         return registers->is_stopping ? CAKE_ECLOSED : CAKE_EBUSY;
     served_t *served = cake__malloc(registers->alloc, sizeof *served);
     if (served == NULL)

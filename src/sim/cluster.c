@@ -6,6 +6,7 @@
  *
  * Starting a node waits at gates, in an event of the scenario. Other events run meanwhile, but none of them crashes,
  * stops or pauses a host that is starting. */
+#include "cluster/for_server.h"
 #include "node/node.h"
 #include "sim/env/faults.h"
 #include "sim/workloads/groups.h"
@@ -90,6 +91,8 @@ static int start_workloads(cake__trial_node_t *node)
         err = cake__trial_groups_open(node);
     if (err == 0)
         err = cake__settings_open(node);
+    if (err == 0 && node->node->is_preparing)
+        err = cake__cluster_admit_peers(node->node);
     return err == 0 ? cake__workload_started(node) : err;
 }
 
@@ -113,6 +116,8 @@ static int start_node(cake__trial_node_t *node, bool with_seeds)
     int err = cake__node_start_as(&config, &version, &node->node);
     if (err != 0)
         return err;
+    /* Servers and instances prepare their nodes, whereas other programs open one part after the other. */
+    node->node->is_preparing = trial->redis != NULL || (node->id + node->starts) % 2 == 0;
     cake_store_options_t options = {.size = sizeof options, .machine_name = cake__machine_of(node)};
     options.tombstone_min_age_ms = trial->plan.tombstone_min_age_ms;
     options.hole_age_ms = trial->plan.hole_age_ms;

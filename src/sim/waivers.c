@@ -138,13 +138,24 @@ bool cake__lacks_first_voters(const cake__trial_t *trial)
     return trial->registers != NULL && trial->registers->acceptors.count == 0;
 }
 
+/* Returns whether no store had joined shortly before the request. */
+static bool is_before_first_store(const cake__needs_t *needs)
+{
+    CAKE__MEMBERS_FOR_EACH(node, needs->node->trial)
+    {
+        if (node->outside_ns == 0 || node->outside_ns < earlier_by(needs, cake__resumption_ns(node->trial)))
+            return false;
+    }
+    return true;
+}
+
 /* Empty nodes that miss a seed wait for an existing cluster before they create one. That wait can outlast the fault. */
 static bool is_before_first_voters(const cake__needs_t *needs)
 {
     const cake__trial_t *trial = needs->node->trial;
     if (!needs->uses_registers && !cake__has_operator_workload(trial)) /* Other runs wait until the store has formed. */
         return false;
-    return cake__lacks_first_voters(trial) ||
+    return cake__lacks_first_voters(trial) || (!needs->uses_registers && is_before_first_store(needs)) ||
            needs->sent_ns < trial->registers->acceptors.formed_ns + cake__resumption_ns(trial);
 }
 

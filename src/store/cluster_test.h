@@ -30,6 +30,7 @@ typedef struct member {
     const char *data_center;
     uint64_t bootstrap_expect;
     bool has_no_seeds;
+    bool is_preparing;
     bool is_released; /* pretends to be version 0.1.0 */
 } member_t;
 
@@ -81,6 +82,7 @@ static inline void cluster_start(cluster_t *cluster, int id)
     config.seed_count = member->has_no_seeds || (id == 1 && member->storage == NULL) ? 0 : 2;
     const cake__version_t version = member->is_released ? CAKE__VERSION_RELEASED : cake__version_own();
     assert_int_equal(cake__node_start_as(&config, &version, &member->node), 0);
+    member->node->is_preparing = member->is_preparing;
     if (member->storage == NULL)
         assert_int_equal(cake_memory_open(&member->storage), 0);
     assert_int_equal(cake_store_open(member->node, member->storage, &cluster->options, &member->store), 0);

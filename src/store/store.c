@@ -258,7 +258,7 @@ static void stop_store(cake_node_t *node, void *arg, cake_event_fn stopped, void
 
 /* ---- opening ------------------------------------------------------------------------------------------------------*/
 
-static int start_store(cake_node_t *node, void *arg)
+int cake__store_admit_peers(cake_store_t *store)
 {
     static const cake_rpc_method_t methods[] = {
         {"batch", cake__handle_batch, 0},       {"pulse", cake__handle_pulse, 0},
@@ -270,34 +270,45 @@ static int start_store(cake_node_t *node, void *arg)
         {"sizes", cake__handle_sizes, 0},       {"survey", cake__handle_survey, 0},
         {"forward", cake__handle_forward, 0},   {"signal", cake__handle_signal, 0},
         {"digest", cake__handle_digest, 0}};
-    cake_store_t *store = arg;
     const cake_rpc_service_t service = {CAKE__STORE_SERVICE, methods, CAKE_COUNT_OF(methods), store,
                                         on_service_removed};
-    int err = store->is_inline ? 0 : store->env->ops->lane_open(store->env, "cake-reader", &store->lanes->reader);
-    if (err == 0)
-        err = cake__lanes_open(store);
-    if (err == 0)
-        err = cake__peers_start(store);
+    int err = cake__peers_start(store);
     if (err != 0)
         return err;
-    err = cake_node_add_service(node, &service); /* last, since requests come from now on */
+    err = cake_node_add_service(store->node, &service); /* last, since requests come from now on */
     if (err != 0) {
         cake_watch_stop(store->peers->membership);
+        store->peers->membership = NULL;
         return err;
     }
     store->state = CAKE__STORE_RUNNING;
+    store->node->is_preparing = false;
+    cake__join_start(store);
+    cake__pulse_start(store);
+    cake__sharding_start(store);
+    return 0;
+}
+
+static int start_store(cake_node_t *node, void *arg)
+{
+    cake_store_t *store = arg;
     store->wants->timer = CAKE_TIMER_INIT(cake__want_tick, store);
+    int err = store->is_inline ? 0 : store->env->ops->lane_open(store->env, "cake-reader", &store->lanes->reader);
+    if (err == 0)
+        err = cake__lanes_open(store);
+    if (err == 0 && !node->is_preparing)
+        err = cake__store_admit_peers(store);
+    if (err != 0)
+        return err;
+    store->state = CAKE__STORE_RUNNING;
     store->servings->timer = CAKE_TIMER_INIT(cake__serving_tick, store);
     cake__timer_arm_ms(store->env, &store->servings->timer, CAKE__SERVING_IDLE_MS / 4);
     cake__room_start(store);
-    cake__join_start(store);
-    cake__pulse_start(store);
     cake__purge_start(store);
     cake__expiry_start(store);
     cake__clearings_start(store);
     cake__wipes_start(store);
     cake__leases_start(store);
-    cake__sharding_start(store);
     return 0;
 }
 

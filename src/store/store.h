@@ -177,6 +177,10 @@ static inline int cake__store_enter(cake_store_t *store)
 #define CAKE__STORE_FORMAT  3u
 void cake__put_identity(const cake_store_t *store, uint8_t format, cake__buf_t *out);
 
+/* Lets the store join its cluster and serve its peers, and ends the preparation of its node. A store does that when it
+ * opens, unless its node is preparing. */
+int cake__store_admit_peers(cake_store_t *store);
+
 /* Runs fn on the loop, between enter and leave. */
 int cake__store_run(cake_store_t *store, cake__loop_fn fn, void *arg);
 /* Allocates the memory of a call and adds its size to *total, which is limited to options.pending_bytes. The call

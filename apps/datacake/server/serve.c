@@ -348,6 +348,9 @@ static int start_http(server_t *server)
     if (err == 0) {
         /* The node must not serve a client before its settings apply. The main loop repeats a failed attempt. */
         (void)server_apply_settings(server);
+        err = cake__cluster_admit_peers(server->node);
+    }
+    if (err == 0) {
         if (server->redis.redis != NULL) /* The call fails only if the node has stopped. */
             (void)cake__redis_admit_clients(server->redis.redis);
         err = http_accept(server->http, server->http_socket);

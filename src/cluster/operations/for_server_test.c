@@ -1,6 +1,8 @@
-/* These tests cover the pause of sharded keyspaces, and the verification of registers. ctest: no-tsan: one thread */
+/* These tests cover the pause of sharded keyspaces, the verification of registers, and the admission of peers.
+ * ctest: no-tsan: one thread */
 #include <stdlib.h>
 
+#include "cluster/for_server.h"
 #include "cluster/operations/for_server.h"
 #include "cluster/sharded_test.h"
 
@@ -121,6 +123,27 @@ static void a_verification_repairs_a_voter_that_has_missed_changes(void **state)
     voting_close(&voting);
 }
 
+/* ---- Admission --------------------------------------------------------------------------------------------------- */
+
+/* Node 3 is down, so each quorum needs node 2. */
+static void a_preparing_node_acknowledges_nothing(void **state)
+{
+    voting_t voting = {0};
+    voting_open(&voting, 3);
+    crash(&voting, 2);
+    crash(&voting, 3);
+    voting.cluster.members[2].is_preparing = true;
+    restart(&voting, 2);
+    cake_registers_t *registers = voting.nodes[1].registers;
+    assert_int_not_equal(put_text(&voting.cluster, 1, "k", "v", CAKE_QUORUM), 0);
+    assert_int_not_equal(cake_register_put(registers, "ks", cake_key_str("a"), "x", 1, NULL), 0);
+    assert_int_equal(cake__cluster_admit_peers(voting.cluster.members[2].node), 0);
+    pass_ms(&voting, 200);
+    assert_int_equal(put_text(&voting.cluster, 1, "k", "v", CAKE_QUORUM), 0);
+    assert_int_equal(cake_register_put(registers, "ks", cake_key_str("a"), "x", 1, NULL), 0);
+    voting_close(&voting);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -128,6 +151,7 @@ int main(void)
         cmocka_unit_test(a_pause_stops_neither_a_drain_nor_a_replacement),
         cmocka_unit_test(an_older_node_prevents_a_pause),
         cmocka_unit_test(a_verification_repairs_a_voter_that_has_missed_changes),
+        cmocka_unit_test(a_preparing_node_acknowledges_nothing),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -113,13 +113,9 @@ static bool is_explained(const cake__act_t *act, const cake__answer_t *error)
         return cake__excuse_error(&needs, CAKE__BY_ALLOC) ||
                ((plan->pending_bytes != 0 || cake__may_lose_writes(trial) || trial->result->joins > 0) &&
                 cake__excuse_store_unavailable(&needs));
-    /* A voter that starts opens its store before its Redis port, and a simulated duplicate never opens that port. */
-    if (is_error(error, "MISCONF"))
+    if (is_error(error, "MISCONF")) /* A simulated duplicate never opens its Redis port. */
         return cake__excuse_error(&needs, CAKE__BY_CLOCK | CAKE__BY_DISK) ||
-               (act->span->is_forwarded && cake__excuse_error(&needs, CAKE__BY_DUPLICATE)) ||
-               (act->span->is_forwarded &&
-                trial->result->crashes + trial->result->stops + trial->result->disk_losses > 0 &&
-                cake__excuse_error(&needs, CAKE__BY_HOST));
+               (act->span->is_forwarded && cake__excuse_error(&needs, CAKE__BY_DUPLICATE));
     if (is_error(error, "READONLY"))
         return cake__excuse_error(&needs, CAKE__BY_DUPLICATE);
     if (is_error(error, "UNCERTAIN"))

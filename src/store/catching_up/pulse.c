@@ -280,7 +280,8 @@ void cake__pulse_peer(cake__peer_t *peer)
 {
     cake_store_t *store = peer->store;
     peer->pulses_again = peer->is_pulsing;
-    if (peer->is_pulsing || !cake__peer_is_there(peer) || store->state != CAKE__STORE_RUNNING)
+    if (peer->is_pulsing || !cake__peer_is_there(peer) || store->state != CAKE__STORE_RUNNING ||
+        store->node->is_preparing)
         return;
     asking_t *asking = make_asking(peer);
     if (asking == NULL) {

@@ -1,4 +1,5 @@
 /* calls.c admits the calls of the program, and makes the RPCs to peers. store.h declares the functions. */
+#include "node/node.h"
 #include "store/store.h"
 
 int cake__store_run(cake_store_t *store, cake__loop_fn fn, void *arg)
@@ -43,7 +44,7 @@ static int call_path(cake_store_t *store, uint16_t node_id, const char *path, co
                      const cake_call_options_t *options, cake_reply_fn done, void *arg, cake__outcall_t **out)
 {
     cake_channel_t *channel;
-    if (cake__store_is_stopping(store))
+    if (cake__store_is_stopping(store) || store->node->is_preparing)
         return CAKE_ECLOSED;
     if (cake_node_is_duplicate(store->node))
         return CAKE_EDUPLICATE;

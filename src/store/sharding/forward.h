@@ -111,6 +111,7 @@ typedef struct cake__forwarding {
     struct cake__forward_handler {
         cake__forwarded_fn fn;
         void *arg;
+        bool is_removed; /* The part that has served this kind is closed, as when its node stops. */
     } handlers[CAKE__FORWARD_KINDS];
 } cake__forwarding_t;
 

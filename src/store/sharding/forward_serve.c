@@ -17,7 +17,7 @@ typedef struct {
 
 void cake__forward_handle(cake_store_t *store, cake__forward_kind_t kind, cake__forwarded_fn handler, void *arg)
 {
-    forwarding_of(store)->handlers[kind] = (struct cake__forward_handler){handler, arg};
+    forwarding_of(store)->handlers[kind] = (struct cake__forward_handler){handler, arg, handler == NULL};
 }
 
 void cake__forward_free_reply(cake_store_t *store, cake__list_t *link)
@@ -104,7 +104,7 @@ static int check_request(cake_store_t *store, unsigned kind, const cake__forward
 {
     const cake__forwarding_t *forwarding = forwarding_of(store);
     if (kind >= CAKE__FORWARD_KINDS || forwarding->handlers[kind].fn == NULL)
-        return CAKE_EUNAVAILABLE;
+        return kind < CAKE__FORWARD_KINDS && forwarding->handlers[kind].is_removed ? CAKE_ECLOSED : CAKE_EUNAVAILABLE;
     if (request->shard == NULL ||
         !(kind == CAKE__FORWARD_EXPORT ? cake__shard_is_voter(request->shard) : cake__shard_is_local(request->shard)))
         return CAKE_ENOTJOINED;
