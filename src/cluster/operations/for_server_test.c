@@ -134,6 +134,7 @@ static void a_preparing_node_acknowledges_nothing(void **state)
     crash(&voting, 3);
     voting.cluster.members[2].is_preparing = true;
     restart(&voting, 2);
+    pass_ms(&voting, 70000);
     cake_registers_t *registers = voting.nodes[1].registers;
     assert_int_not_equal(put_text(&voting.cluster, 1, "k", "v", CAKE_QUORUM), 0);
     assert_int_not_equal(cake_register_put(registers, "ks", cake_key_str("a"), "x", 1, NULL), 0);

@@ -49,6 +49,11 @@
     "it accepts writes only at consistency level none until it reaches a majority of the replicas, or reaches all "    \
     "seeds and finds that they are new"
 
+static bool has_started(const cake_store_t *store)
+{
+    return store->state == CAKE__STORE_RUNNING && !store->node->is_preparing;
+}
+
 static void on_joined(cake__task_t *task, int err)
 {
     cake_store_t *store = CAKE_CONTAINER_OF(task, cake__joining_t, task)->store;
@@ -302,7 +307,7 @@ void cake__join_try(cake_store_t *store)
     if (store->joining->is_listening && store->state == CAKE__STORE_RUNNING && has_other_voter(store))
         end_listening(store); /* Every quorum now needs a node that compares its replicas with ours. */
     cake__join_step_t step = store->joining->step;
-    if (store->joining->is_declaring || store->state != CAKE__STORE_RUNNING)
+    if (store->joining->is_declaring || !has_started(store))
         return;
     steps[step](store);
     if (step != CAKE__JOIN_LOOKS && store->joining->step == CAKE__JOIN_LOOKS)
@@ -478,7 +483,7 @@ void cake__join_watch(cake_store_t *store)
     is_over &= !store->joining->is_stored_alone;
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     is_over &= !cake__settle_differs(CAKE_CONTAINER_OF(link, cake__peer_t, link));
-    if (!is_over && store->state == CAKE__STORE_RUNNING && !store->joining->timer.is_armed)
+    if (!is_over && has_started(store) && !store->joining->timer.is_armed)
         cake__timer_arm_ms(store->env, &store->joining->timer, JOIN_TICK_MS);
 }
 
