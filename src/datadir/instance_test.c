@@ -1,5 +1,6 @@
 /* These tests run one real node. bindings/python/tests/interchange_test.py exchanges its files with the server. */
 #include "datadir/for_server.h"
+#include "store/found.h"
 
 #include <fcntl.h>
 #include <setjmp.h>
@@ -14,6 +15,7 @@
 #include <cmocka.h>
 #include <datacake/instance.h>
 #include <datacake/segments.h>
+#include <datacake/sqlite.h>
 
 static int enter_scratch(void **state)
 {
@@ -384,6 +386,24 @@ static void an_unreadable_backup_is_neither_missing_nor_damaged(void **state)
     assert_int_equal(cake_instance_restore("data", &job, NULL), CAKE_EIO);
 }
 
+static void a_store_that_is_joining_is_not_copied(void **state)
+{
+    const cake_meta_write_t metas[] = {{cake_slice_str(CAKE__CLAIM_META), {"\1\1\0\0", 4}},
+                                       {cake_slice_str(CAKE_JOINED_META), {NULL, 0}}};
+    char message[256];
+    const cake__draft_t draft = {.reporter = {keep_message, message}, .from = "data", .path = "copy"};
+    cake_instance_t *instance;
+    cake_storage_t *storage;
+    assert_int_equal(try_to_open("data", 7, "shop", "sqlite", &instance), 0);
+    assert_int_equal(cake_instance_close(instance), 0);
+    assert_int_equal(cake_sqlite_open("data/store", NULL, &storage), 0);
+    assert_int_equal(storage->ops->write(storage, &(cake_batch_t){.metas = metas, .meta_count = 2}), 0);
+    cake_storage_close(storage);
+    assert_int_equal(mkdir("copy", 0700), 0);
+    assert_int_equal(cake__snapshot_copy(&draft, &(cake__backup_info_t){0}), CAKE_EIO);
+    assert_non_null(strstr(message, "has not finished joining"));
+}
+
 static bool is_always_canceled(void *arg)
 {
     return true;
@@ -500,6 +520,7 @@ int main(void)
         IN_SCRATCH(a_backend_keeps_its_directory_when_the_program_moves),
         IN_SCRATCH(a_forked_child_does_not_keep_a_closed_directory_locked),
         IN_SCRATCH(an_unreadable_backup_is_neither_missing_nor_damaged),
+        IN_SCRATCH(a_store_that_is_joining_is_not_copied),
         IN_SCRATCH(the_check_of_a_copy_can_be_canceled),
         IN_SCRATCH(warnings_survive_the_manifest),
         IN_SCRATCH(a_damaged_manifest_of_python_is_an_error),

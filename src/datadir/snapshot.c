@@ -5,6 +5,7 @@
 #include "datadir/convert.h"
 #include "datadir/keyspaces.h"
 #include "resp/modes/consistent/leader/for_server.h"
+#include "store/found.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -42,6 +43,7 @@ typedef struct database_copy {
     /* This is the first error that the storage backend has logged. It usually names the file and the cause. */
     char detail[DETAIL_MAX];
     uint64_t keyspaces, documents, rows;
+    bool is_live_store; /* The source is the store of a node, and not a part of a backup. */
 } database_copy_t;
 
 int cake__snapshot_read_owner(const cake__draft_t *draft, cake__datadir_owner_t *owner)
@@ -140,6 +142,26 @@ static int note_shards(void *arg, cake_slice_t name, cake_slice_t value)
     return 0;
 }
 
+static int note_meta(void *exists, cake_slice_t name, cake_slice_t value)
+{
+    *(bool *)exists = true;
+    return 0;
+}
+
+/* A store that is joining lacks the meta that marks a copy, so its copy would count as the original disk. */
+static int check_joined(database_copy_t *copy, cake_storage_t *storage)
+{
+    bool has_claim = false, has_joined = false;
+    int err = storage->ops->metas(storage, 0, cake_slice_str(CAKE__CLAIM_META), note_meta, &has_claim);
+    if (err == 0)
+        err = storage->ops->metas(storage, 0, cake_slice_str(CAKE_JOINED_META), note_meta, &has_joined);
+    if (err != 0 || !has_claim || has_joined)
+        return err;
+    snprintf(copy->detail, sizeof copy->detail,
+             "the node has not finished joining its cluster; back it up when it is ready, or use another node");
+    return CAKE_ENOTJOINED;
+}
+
 static int check_copy(database_copy_t *copy)
 {
     cake_storage_t *storage = NULL;
@@ -148,6 +170,8 @@ static int check_copy(database_copy_t *copy)
         err = open_copy(copy, &storage);
     if (err == 0)
         err = storage->ops->check(storage, copy->detail, sizeof copy->detail);
+    if (err == 0)
+        err = check_joined(copy, storage);
     if (err == 0)
         err = count_documents(copy, storage);
     if (err == 0)
@@ -186,8 +210,10 @@ static int report_failure(database_copy_t *copy, const char *action, int err)
     if (err == CAKE_ENOSPC)
         return report_full_disk(copy->draft);
     copy->detail[strcspn(copy->detail, "\n")] = 0;
-    return cake__report(reporter, CAKE_EIO, "cannot %s %s: %s", action, copy->from,
-                        copy->detail[0] != 0 ? copy->detail : cake_strerror(err));
+    const bool is_repairable = err == CAKE_ECORRUPT && copy->is_live_store;
+    return cake__report(reporter, CAKE_EIO, "cannot %s %s: %s%s", action, copy->from,
+                        copy->detail[0] != 0 ? copy->detail : cake_strerror(err),
+                        is_repairable ? CAKE__SNAPSHOT_NEEDS_REPAIR : "");
 }
 
 /* Returns whether the database may exist. */
@@ -292,6 +318,7 @@ int cake__snapshot_copy(const cake__draft_t *draft, cake__backup_info_t *info)
         return result;
     database_copy_t store = {.draft = draft, .is_sqlite = strcmp(owner.storage, "sqlite") == 0};
     database_copy_t registers = {.draft = draft, .is_sqlite = store.is_sqlite, .is_optional = true};
+    store.is_live_store = cake__datadir_has(draft->from, "generation");
     info->node_id = owner.node_id;
     result = copy_consistent_dbs(draft, info);
     if (result == 0)

@@ -11,6 +11,8 @@
 
 /* The error about a node that has only some shards begins with this text. */
 #define CAKE__SNAPSHOT_IS_SHARDED "the cluster has sharded databases"
+/* The error about damaged documents in the store of a node ends with this text. */
+#define CAKE__SNAPSHOT_NEEDS_REPAIR "; to repair the documents from the other replicas, run datacake verify"
 
 /* Checks that draft->from is a data directory or a backup, and reads whose data it is. */
 int cake__snapshot_read_owner(const cake__draft_t *draft, cake__datadir_owner_t *owner);

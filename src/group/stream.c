@@ -183,6 +183,8 @@ void cake__group_stream_beat(cake__group_peer_t *peer)
     cake_channel_t *channel;
     if (peer == groups->peers->self || !cake__wal_has_identity(groups->wal) || groups->phase >= CAKE__GROUPS_CLOSING)
         return;
+    if (groups->node->is_preparing) /* Without a stream, the peer is not up, and its records are ignored. */
+        return;
     if (peer->stream == NULL && (peer->is_announced || peer->heard_ns != 0) &&
         cake_node_channel(groups->node, peer->node_id, &channel) == 0 &&
         cake_channel_stream(channel, "/" CAKE__GROUPS "/records", &options, &events, on_outbound_ended, peer,

@@ -189,7 +189,7 @@ struct cake_node {
     cake__list_t watches, waits;
     bool is_isolated, is_stepping;
     bool has_instance; /* Only cake_instance_close may stop the node. The member changes only during that call. */
-    /* The start sequence is still opening parts. The node gossips, but its store and its acceptor serve no peer. */
+    /* The start sequence is still opening parts. The node gossips, but its other parts serve no peer. */
     atomic_bool is_preparing;
     atomic_bool is_duplicate; /* never false again; read by any thread */
     cake__carrier_t carrier;

@@ -62,12 +62,40 @@ static int fill_gap(const cake__segments_t *segments, const cake__segments_gap_t
     return 0;
 }
 
+typedef struct {
+    cake__segments_t *segments;
+    bool has_damage;
+} search_t;
+
+/* A frame can be valid although the values of its metas are not, and a caller cannot verify those values. */
+static int erase_if_damaged(void *arg, cake_slice_t name, cake_slice_t indexed)
+{
+    search_t *search = arg;
+    cake__segments_t *segments = search->segments;
+    const cake__segments_location_t location = cake__segments_location_of(indexed);
+    cake__segments_window_t window = cake__segments_window(segments);
+    cake_slice_t value;
+    const int err = cake__segments_view_value(&window, location, &value);
+    if (err == 0 && value.len > 0 && cake__segments_value_sum(value) != location.sum) {
+        cake__log(&segments->log, CAKE_LOG_WARN, "%s is damaged: discarded the meta %.*s", segments->dir, (int)name.len,
+                  (const char *)name.data);
+        search->has_damage = true;
+        if (!cake__slice_equal(name, cake__slice_str(CAKE_JOINED_META)))
+            cake__segments_draft_add(&segments->appender.draft,
+                                     &(cake__segments_record_t){CAKE__RECORD_META_ERASE, .key = name},
+                                     (cake__segments_source_t){0});
+    }
+    cake__buf_free(&window.bytes);
+    return err;
+}
+
 /* The appender rewrites the last block of its segment, so the mark goes into a new segment. */
-int cake__segments_fill_gaps(cake__segments_t *segments, const cake__buf_t *gaps)
+int cake__segments_discard_damage(cake__segments_t *segments, const cake__buf_t *gaps)
 {
     const cake__segments_record_t mark = mark_of(1, cake__segments_value_sum(cake__slice_str(CAKE_JOINED_IN_COPY)));
-    int err = cake__segments_roll(segments);
-    if (err != 0)
+    search_t search = {segments};
+    int err = segments->index->ops->metas(segments->index, 0, cake__slice("", 0), erase_if_damaged, &search);
+    if (err != 0 || (gaps->len == 0 && !search.has_damage) || (err = cake__segments_roll(segments)) != 0)
         return err;
     cake__segments_draft_add(&segments->appender.draft, &mark, (cake__segments_source_t){.data = CAKE_JOINED_IN_COPY});
     err = cake__segments_commit(segments, segments->first->number, true);

@@ -188,8 +188,8 @@ static int open_files(cake__segments_t *segments, cake__buf_t *gaps)
         return err;
     remove_stray_segments(segments);
     err = cake__reserve_open(&segments->appender.reserve, segments->dir, 0);
-    if (err == 0 && gaps->len > 0)
-        err = cake__segments_fill_gaps(segments, gaps);
+    if (err == 0 && segments->settings.given.discards_damaged_batches)
+        err = cake__segments_discard_damage(segments, gaps);
     return err != 0 ? err : cake__segments_start_reclaimer(segments);
 }
 

@@ -223,8 +223,8 @@ int cake__segments_commit(cake__segments_t *segments, uint64_t first, bool may_u
 int cake__segments_write(cake_storage_t *storage, const cake_batch_t *batch);
 
 /* gaps.c */
-/* Marks a resumed backend as a copy, and then replaces each gap with a frame that changes nothing. */
-int cake__segments_fill_gaps(cake__segments_t *segments, const cake__buf_t *gaps);
+/* If a resumed backend has gaps or damaged metas, marks it as a copy, erases those metas, and fills those gaps. */
+int cake__segments_discard_damage(cake__segments_t *segments, const cake__buf_t *gaps);
 
 /* reclaim.c */
 /* Does the share of reclaiming that belongs to a write of this size. The writer calls the function. */

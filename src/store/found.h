@@ -8,6 +8,9 @@
 /* A restore gives CAKE_JOINED_META this value in the storage backends of the registers and of the groups' log. */
 #define CAKE__JOINED_FOUNDER "\3"
 
+/* A store that has begun to join has this meta (replicas/registry.c). */
+#define CAKE__CLAIM_META "base.claim"
+
 /* The store keeps its plan (sharding/plan.h) in this meta. */
 #define CAKE__PLAN_META "plan"
 

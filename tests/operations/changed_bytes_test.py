@@ -48,7 +48,8 @@ def repair_changed_value(cluster, storage):
     change_value(first)
     first.start()
     cluster.wait_whole()
-    assert first.run("verify").status == 0
+    assert "run datacake verify" in first.run("backup", cluster.dir / "failed").err and has_finding(first)
+    assert first.run("verify").status == 0 and not has_finding(first)
     assert run("backup", "--data-dir", first.dir / "data", cluster.dir / "backup").status == 0
     assert first.get("bank", "account", "?consistency=none").body == VALUE
 

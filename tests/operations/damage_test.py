@@ -129,6 +129,10 @@ def test_damaged_logs_of_a_database_repair_each_other(cluster: Cluster) -> None:
             data = path.read_bytes()
             offset = data.index(value)
             path.write_bytes(flip_bit(data, data.rindex(FRAME_MAGIC, 0, offset) + 4 if is_in_frame else offset))
+        if node.id == 3:  # The last valid frame then has a damaged meta.
+            path = find_log(node, values[95])
+            data = path.read_bytes()
+            path.write_bytes(data[:data.index(values[95])].ljust(len(data), b"\0"))
         node.start(wait=False)
     for node in nodes:
         wait_for("the start", lambda node=node: is_serving(node) and node.status()["cluster"]["alive"] == 3)

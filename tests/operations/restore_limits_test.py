@@ -133,8 +133,7 @@ def test_a_repeated_restore_does_not_accept_an_incomplete_collection(cluster: Cl
         wait_for("a part of the list", lambda: client("LLEN", "jobs") > 0)
     assert 0 < client("LLEN", "jobs") < 20001
     assert start_restore(node, backup, "--db=0").wait() == 5
-    assert start_restore(node, backup, "--db=0", "--replace", "--match=jobs").wait() == 0
-    assert start_restore(node, backup, "--db=0").wait() == 0
+    assert client("DEL", "jobs") == 1 and start_restore(node, backup, "--db=0").wait() == 0
     assert client("LLEN", "jobs") == 20001 and not list(cluster.dir.glob("datacake-unfinished-*"))
 
 

@@ -4,12 +4,15 @@
 #include <fcntl.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/file.h>
 #include <sys/stat.h>
+#include <time.h>
 #include <unistd.h>
 
 #include <xxhash.h>
 
-#define ENTRY_BYTES 17u
+#define ENTRY_BYTES  17u
+#define LOCK_WAIT_MS 10000u
 
 /* A keyspace can have a key of each type under one name. */
 static const char *entry_of(const key_batch_t *batch, size_t index, char out[ENTRY_BYTES])
@@ -21,14 +24,11 @@ static const char *entry_of(const key_batch_t *batch, size_t index, char out[ENT
 }
 
 /* Other users can create files in the directory, so the journal must belong to this user. */
-int journal_open(restore_journal_t *journal, const draft_job_t *job, const char *uuid, const char *target)
+static int read_file(restore_journal_t *journal)
 {
-    const int parent_len = (int)(strrchr(job->draft.to, '/') - job->draft.to);
-    const uint64_t hash = XXH64(target, strlen(target), XXH64(uuid, strlen(uuid), geteuid()));
     struct stat info;
-    *journal = (restore_journal_t){.args = job->args};
-    snprintf(journal->path, sizeof journal->path, "%.*s/datacake-unfinished-%016llx", parent_len, job->draft.to,
-             (unsigned long long)hash);
+    json_decref(journal->keys);
+    journal->keys = NULL;
     const int fd = open(journal->path, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC);
     if (fd < 0 && errno == ENOENT)
         journal->keys = json_object();
@@ -38,7 +38,7 @@ int journal_open(restore_journal_t *journal, const draft_job_t *job, const char 
         close(fd);
     if (json_is_object(journal->keys))
         return 0;
-    return fail(job->args, EXIT_OTHER,
+    return fail(journal->args, EXIT_OTHER,
                 "cannot read %s, which lists the keys of an interrupted restore; delete the file, and restore the keys "
                 "that may be incomplete with --replace",
                 journal->path);
@@ -61,29 +61,67 @@ static bool write_file(const restore_journal_t *journal)
     return is_written;
 }
 
-int journal_save(restore_journal_t *journal)
+int journal_open(restore_journal_t *journal, const draft_job_t *job, const char *uuid, const char *target)
 {
-    if (!journal->is_changed)
-        return 0;
-    journal->is_changed = false;
-    if (json_object_size(journal->keys) > 0 ? write_file(journal) : unlink(journal->path) == 0 || errno == ENOENT)
-        return 0;
+    const uint64_t hash = XXH64(target, strlen(target), XXH64(uuid, strlen(uuid), geteuid()));
+    *journal = (restore_journal_t){.args = job->args};
+    snprintf(journal->dir, sizeof journal->dir, "%.*s/", (int)(strrchr(job->draft.to, '/') - job->draft.to),
+             job->draft.to);
+    snprintf(journal->path, sizeof journal->path, "%sdatacake-unfinished-%016llx", journal->dir,
+             (unsigned long long)hash);
+    return read_file(journal);
+}
+
+bool journal_concerns(const destination_t *destination, size_t index)
+{
+    const batch_key_t *key = &destination->batch.keys[index];
+    return !destination->has_atomic_keys && (key->type != CAKE_RDB_STRING || key->is_counter) &&
+           (!key->exists || destination->replaces);
+}
+
+static int change_file(restore_journal_t *journal, const destination_t *destination, bool is_unfinished)
+{
+    char entry[ENTRY_BYTES];
+    const int status = read_file(journal);
+    for (size_t i = 0; status == 0 && i < destination->batch.count; i++) {
+        if (!journal_concerns(destination, i))
+            continue;
+        if (!is_unfinished)
+            (void)json_object_del(journal->keys, entry_of(&destination->batch, i, entry));
+        else if (json_object_set_new(journal->keys, entry_of(&destination->batch, i, entry), json_true()) != 0)
+            return fail(journal->args, EXIT_OTHER, "out of memory");
+    }
+    if (status != 0 ||
+        (json_object_size(journal->keys) > 0 ? write_file(journal) : unlink(journal->path) == 0 || errno == ENOENT))
+        return status;
     return fail(journal->args, EXIT_OTHER, "cannot write %s: %s; set TMPDIR to a directory with free space",
                 journal->path, strerror(errno));
+}
+
+int journal_record(restore_journal_t *journal, const destination_t *destination, bool is_unfinished)
+{
+    size_t first = 0;
+    while (first < destination->batch.count && !journal_concerns(destination, first))
+        first++;
+    if (first == destination->batch.count)
+        return 0;
+    const int lock = open(journal->dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    for (unsigned waited = 0; lock >= 0 && flock(lock, LOCK_EX | LOCK_NB) != 0 && errno == EWOULDBLOCK; waited++) {
+        if (waited == LOCK_WAIT_MS) {
+            close(lock);
+            return fail(journal->args, EXIT_OTHER, "another process keeps %s locked; set TMPDIR to another directory",
+                        journal->dir);
+        }
+        nanosleep(&(struct timespec){.tv_nsec = 1000000}, NULL);
+    }
+    const int status = change_file(journal, destination, is_unfinished);
+    if (lock >= 0)
+        close(lock);
+    return status;
 }
 
 bool journal_has(const restore_journal_t *journal, const key_batch_t *batch, size_t index)
 {
     char entry[ENTRY_BYTES];
     return json_object_get(journal->keys, entry_of(batch, index, entry)) != NULL;
-}
-
-bool journal_set(restore_journal_t *journal, const key_batch_t *batch, size_t index, bool is_unfinished)
-{
-    char entry[ENTRY_BYTES];
-    if (journal_has(journal, batch, index) == is_unfinished)
-        return true;
-    journal->is_changed = true;
-    return (is_unfinished ? json_object_set_new(journal->keys, entry_of(batch, index, entry), json_true())
-                          : json_object_del(journal->keys, entry_of(batch, index, entry))) == 0;
 }

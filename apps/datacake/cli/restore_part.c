@@ -70,38 +70,20 @@ static uint64_t count_writes(const restore_t *restore)
     return restore->missing + (restore->destination->replaces ? restore->existing : 0);
 }
 
-static bool takes_several_writes(const destination_t *destination, size_t index)
-{
-    const batch_key_t *key = &destination->batch.keys[index];
-    return !destination->has_atomic_keys && (key->type != CAKE_RDB_STRING || key->is_counter) &&
-           (!key->exists || destination->replaces);
-}
-
-static int record_batch(restore_t *restore, bool is_unfinished)
-{
-    const destination_t *destination = restore->destination;
-    for (size_t i = 0; i < destination->batch.count; i++) {
-        if (takes_several_writes(destination, i) &&
-            !journal_set(&restore->journal, &destination->batch, i, is_unfinished))
-            return fail(destination->args, EXIT_OTHER, "out of memory");
-    }
-    return journal_save(&restore->journal);
-}
-
 static int write_batch(restore_t *restore)
 {
     destination_t *destination = restore->destination;
     if (restore->progress != NULL)
         return destination->ops->write(destination);
     job_allow_interruption(false);
-    int status = record_batch(restore, true);
+    int status = journal_record(&restore->journal, destination, true);
     if (status == 0 && (status = destination->ops->write(destination)) != 0) {
         for (size_t i = 0; i < destination->batch.count; i++) {
-            if (takes_several_writes(destination, i))
+            if (journal_concerns(destination, i))
                 print_key(stderr, "possibly incomplete:", &destination->batch, i);
         }
     }
-    status = status != 0 ? status : record_batch(restore, false);
+    status = status != 0 ? status : journal_record(&restore->journal, destination, false);
     job_allow_interruption(true);
     return status;
 }
@@ -287,8 +269,8 @@ static int restore_keys(restore_t *restore, const cake__backup_info_t *info)
         return fail(args, status, "nothing was changed");
     if (restore->unfinished > 0)
         return fail(args, EXIT_OTHER,
-                    "an interrupted restore may have left %s incomplete, so nothing was changed; first restore each of "
-                    "them with --replace --match KEY, or delete them; to keep them as they are, delete %s",
+                    "an interrupted restore may have left %s incomplete, so nothing was changed; delete those keys and "
+                    "run the command again; to keep them as they are, delete %s",
                     phrase_count((int64_t)restore->unfinished, "key").text, restore->journal.path);
     if ((status = print_plan(restore, info)) != 0 || args_has(args, "dry-run"))
         return status;

@@ -82,6 +82,11 @@ static void check_damage(uint16_t id, const json_t *resources, findings_t *findi
                      "Node %u has found %s with a wrong checksum, and has no intact copy from another replica yet.\n"
                      "Start the replicas that are down. If the finding remains, run datacake verify on node %u.",
                      id, phrase_count(count, "document").text, id);
+    else if (number_of(resources, "damaged_snapshots") > 0)
+        findings_add(findings, "damaged_documents", SEVERITY_WARNING, node_set_of(id),
+                     "The last backup of node %u has failed, because it found a document with a wrong checksum.\n"
+                     "Run datacake verify on node %u, and repeat the backup.",
+                     id, id);
 }
 
 static void check_memory(uint16_t id, const json_t *resources, findings_t *findings)

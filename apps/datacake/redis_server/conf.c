@@ -82,6 +82,7 @@ static int store(redis_conf_t *conf, setting_t setting, const char *value)
     char *copy = strdup(value);
     if (copy == NULL)
         return run_out_of_memory(conf);
+    conf->has_replaced |= conf->values[setting] != NULL && strcmp(conf->values[setting], copy) != 0;
     free_value(conf->values[setting]);
     conf->values[setting] = copy;
     return 0;
@@ -151,6 +152,7 @@ static int store_port_value(redis_conf_t *conf, const char *name, const char *va
     if (copy == NULL)
         return run_out_of_memory(conf);
     for (size_t i = 0; i < conf->port_value_count; i++) {
+        conf->has_replaced |= conf->port_values[i].setting == setting && strcmp(conf->port_values[i].text, copy) != 0;
         if (conf->port_values[i].setting == setting)
             free(conf->port_values[i].text);
         else
@@ -247,7 +249,7 @@ static bool is_harmless(const directive_t *directive, const char *value)
     return directive->words != NULL && strcasecmp(value, directive->words) == 0;
 }
 
-static int apply_value(redis_conf_t *conf, const origin_t *origin, const directive_t *directive, const char *name,
+static int store_value(redis_conf_t *conf, const origin_t *origin, const directive_t *directive, const char *name,
                        const char *value)
 {
     switch (directive->kind) {
@@ -273,6 +275,15 @@ static int apply_value(redis_conf_t *conf, const origin_t *origin, const directi
     default:
         return store(conf, directive->setting, value);
     }
+}
+
+static int apply_value(redis_conf_t *conf, const origin_t *origin, const directive_t *directive, const char *name,
+                       const char *value)
+{
+    conf->has_replaced = false;
+    const int err = store_value(conf, origin, directive, name, value);
+    const bool adds = directive->kind == DIRECTIVE_SUM || directive->kind == DIRECTIVE_INCLUDE;
+    return err == 0 && conf->has_replaced && !adds ? note_ignored(conf, &conf->repeated, name) : err;
 }
 
 static int apply(redis_conf_t *conf, const origin_t *origin, const char *name, char *const *words, size_t count)
@@ -414,5 +425,6 @@ void redis_conf_free(redis_conf_t *conf)
     text_free(&conf->user_lines);
     text_free(&conf->without_effect);
     text_free(&conf->unsupported);
+    text_free(&conf->repeated);
     *conf = (redis_conf_t){0};
 }

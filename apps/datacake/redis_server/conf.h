@@ -27,6 +27,8 @@ typedef struct redis_conf {
     text_t user_lines;
     /* These lists name the ignored directives once each, with ", " after every name. */
     text_t without_effect, unsupported;
+    text_t repeated;   /* This list names the directives for which a later value has replaced a different one. */
+    bool has_replaced; /* The current directive has replaced a different value. */
     unsigned file_count;
     /* After an error, the message says where the error is and what to do. */
     char message[CONF_MESSAGE_MAX];

@@ -81,6 +81,8 @@ static void ignored_directives_are_named_once(void **state)
     assert_int_equal(parse(&conf, "save 1 1\nhz 10\nSAVE ''\ntimeout 0\ndaemonize yes\npidfile a"), 0);
     assert_string_equal(conf.without_effect.data, "save, hz, ");
     assert_string_equal(conf.unsupported.data, "daemonize, pidfile, ");
+    assert_int_equal(parse(&conf, "maxmemory 1gb\nport 1\nport 1\nmaxmemory 2gb\ntimeout 5\njoin a\njoin b"), 0);
+    assert_string_equal(conf.repeated.data, "maxmemory, timeout, ");
     redis_conf_free(&conf);
 }
 

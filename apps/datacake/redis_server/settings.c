@@ -166,5 +166,7 @@ int launch_translate_settings(launch_t *launch)
                &launch->conf.unsupported);
     list_names(&launch->front.notes, "ignoring Redis settings that do not apply to Datacake",
                &launch->conf.without_effect);
+    list_names(&launch->front.notes, "using the last value of Redis settings that are given more than once",
+               &launch->conf.repeated);
     return translate_tls(launch);
 }

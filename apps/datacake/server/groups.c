@@ -46,9 +46,9 @@ int groups_report_error(const args_t *args, log_t *log, const cake__start_t *sta
     log_kept(log, cake_strerror(err), why);
     return fail(args, EXIT_OTHER, "cannot open the consistent databases in %s: %s%s", dir, why,
                 err == CAKE_ECORRUPT
-                    ? "; if a majority of the nodes is healthy, move the directories " CAKE__DATADIR_WAL
-                      " and " CAKE__DATADIR_SNAPSHOTS
-                      " away and restart the node, which then copies the data; otherwise restore a backup"
+                    ? "; move the directories " CAKE__DATADIR_WAL " and " CAKE__DATADIR_SNAPSHOTS
+                      " away and restart the node, which then copies the data from the other nodes; if most nodes are "
+                      "damaged, run datacake recover afterward; if no node is intact, restore a backup"
                     : "");
 }
 

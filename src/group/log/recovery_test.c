@@ -1,6 +1,7 @@
 /* These tests cover restarts, compaction, damaged disks and rescues.
  * ctest: no-tsan: the simulated cluster has no threads */
 #include "group/cluster_test.h"
+#include "store/found.h"
 
 typedef enum { FLIP_BIT, TRUNCATE_VALUE, ERASE_ROW } damage_t;
 
@@ -480,6 +481,20 @@ static void a_rescue_ends_at_an_entry_without_an_intact_copy(void **state)
     test_close(&test);
 }
 
+static void a_new_cluster_does_not_continue_from_a_log_with_a_gap(void **state)
+{
+    static const int gaps[][2] = {{1, 10}};
+    const cake_meta_write_t meta = {cake__slice_str(CAKE_JOINED_META), cake__slice_str(CAKE__JOINED_FOUNDER)};
+    test_cluster_t test = {0};
+    damage_logs(&test, gaps, CAKE_COUNT_OF(gaps));
+    cake_storage_t *storage = test.nodes[1].wal.storage;
+    assert_int_equal(storage->ops->write(storage, &(cake_batch_t){.metas = &meta, .meta_count = 1}), 0);
+    restart_node(&test, 1);
+    wait_ms(&test, 6000);
+    assert_int_equal(replica_on(&test, 1).err, CAKE_ECORRUPT);
+    test_close(&test);
+}
+
 /* Each rescue raises the member IDs by a random step. Node 2 misses two rescues, and two steps exceed any single one.
  * A rescue from the log of node 2 alone would therefore choose a lower ID than node 3 already has. */
 static void a_rescue_replaces_the_members_of_rescues_that_it_has_missed(void **state)
@@ -580,6 +595,7 @@ int main(void)
         cmocka_unit_test(a_lagging_replica_fills_a_gap),
         cmocka_unit_test(a_rescue_waits_for_a_member_that_replies_too_late),
         cmocka_unit_test(a_rescue_ends_at_an_entry_without_an_intact_copy),
+        cmocka_unit_test(a_new_cluster_does_not_continue_from_a_log_with_a_gap),
         cmocka_unit_test(a_rescue_replaces_the_members_of_rescues_that_it_has_missed),
         cmocka_unit_test(malformed_rows_with_valid_checksums_are_handled),
         cmocka_unit_test(the_data_of_another_owner_is_rejected),

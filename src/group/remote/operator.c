@@ -352,14 +352,16 @@ static int rescue_group(void *arg)
     return err;
 }
 
-/* A learner that has received nothing would turn a missing group into an empty one. */
+/* A learner that has received nothing would turn a missing group into an empty one. A log with a gap needs a recovery,
+ * which lists its loss. */
 int cake__groups_found(cake_groups_t *groups)
 {
     int err = 0;
     CAKE__GROUPS_FOR_EACH(group, groups)
     {
         const cake__group_replica_t *replica = group->replica;
-        if (err == 0 && replica != NULL && replica->storage != CAKE__STORAGE_DAMAGED && replica->raft.log.last > 0)
+        if (err == 0 && replica != NULL && replica->storage != CAKE__STORAGE_DAMAGED && replica->raft.log.last > 0 &&
+            cake__salvage_stranded(replica) == 0)
             err = continue_alone(group);
     }
     return err;

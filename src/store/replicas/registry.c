@@ -42,6 +42,7 @@
 #include "store/documents/lane.h"
 #include "store/documents/purge.h"
 #include "store/documents/task.h"
+#include "store/found.h"
 #include "store/replicas/contacts.h"
 #include "store/replicas/features.h"
 #include "store/replicas/join.h"
@@ -58,7 +59,6 @@
 #define URGENT_MS           10000u
 #define REPLICA_META        "replica/"
 #define REPLACED_META       "base/"
-#define CLAIM_META          "base.claim"
 #define META_VERSION        2u
 #define EXCHANGE_TIMEOUT_MS 5000u
 #define EXCHANGE_PAUSE_MS   10u /* between two with one peer; its next hail tells what still differs */
@@ -272,7 +272,7 @@ static registration_t *store_entry(cake_store_t *store, uint16_t node_id, cake__
             add_replaced(registration, peer);
     } else if (store->settling->is_claimed && !store->is_joined) {
         registration->metas[registration->task.meta_count++] =
-            (cake_meta_write_t){cake__slice_str(CLAIM_META), cake__slice(registration->value + 9, 4)};
+            (cake_meta_write_t){cake__slice_str(CAKE__CLAIM_META), cake__slice(registration->value + 9, 4)};
     }
     if (has_base)
         registration->metas[registration->task.meta_count++] = registration->base.write;
@@ -376,7 +376,7 @@ static int on_replaced(void *store, cake_slice_t name, cake_slice_t value)
 int cake__registry_load(cake_store_t *store)
 {
     loading_t loading = {.store = store};
-    int err = store->storage->ops->metas(store->storage, 0, cake__slice_str(CLAIM_META), on_claim, &loading);
+    int err = store->storage->ops->metas(store->storage, 0, cake__slice_str(CAKE__CLAIM_META), on_claim, &loading);
     if (err == 0)
         err = store->storage->ops->metas(store->storage, 0, cake__slice_str(REPLICA_META), on_entry, &loading);
     if (loading.err != 0 || err != 0)
@@ -479,8 +479,8 @@ static int merge(cake_store_t *store, const sender_t *sender, const entry_t *ent
         if (entry->length > store->settling->own_length) {
             store->settling->is_forgotten =
                 store->settling->is_claimed && entry->length == store->settling->own_length + 1;
-            set_own_length(store, entry->length);
             store->settling->is_claimed = false; /* of another disk, or forgotten */
+            set_own_length(store, entry->length);
         }
         return 0;
     }

@@ -93,6 +93,8 @@ int backup_prepare(http_t *http, backup_job_t *job, bool (*is_canceled)(void *ar
         err = backup_catch_up(&http->options, &job->staging, job->warnings);
     if (err == 0)
         err = staging_take_snapshot(&job->staging, &job->archive);
+    if (err == 0 || strstr(job->staging.message, CAKE__SNAPSHOT_NEEDS_REPAIR) != NULL)
+        atomic_store(&http->has_damaged_snapshot, err != 0);
     if (err == 0)
         err = add_shards(job);
     cake__datadir_remove_staging(job->staging.data_dir, job->staging.node_id);

@@ -61,6 +61,7 @@ static json_t *report_resources(const http_t *http)
         set_number(report, "disk_total_bytes", resources.disk_bytes);
     }
     set_number(report, "damaged_documents", cake__store_damaged_documents(http->options.store));
+    set_number(report, "damaged_snapshots", atomic_load(&http->has_damaged_snapshot));
     set_number(report, "memory_bytes", resources.resident_bytes);
     set_number(report, "memory_limit_bytes", resources.memory_limit_bytes);
     set_number(report, "open_files", resources.open_files);

@@ -81,6 +81,8 @@ static void *run_verify(void *arg)
     options.began = leave;
     options.arg = &verifying;
     int err = cake_store_verify(http->options.store, &options, &report);
+    if (err == 0 && !options.only_report)
+        atomic_store(&http->has_damaged_snapshot, false);
     if (err == 0)
         request->own = report_of(&report, found);
     else
