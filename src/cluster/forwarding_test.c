@@ -74,7 +74,7 @@ static void a_refused_write_never_replaces_a_later_one(void **state)
         start_put(&voting, "key", "third", &errs[2]);
         pass_ms(&voting, 500);
         for (int i = 0; i < 3; i++)
-            assert_int_equal(errs[i], i < refused && refused < 3 ? CAKE_EBUSY : 0);
+            assert_int_equal(errs[i], 0);
         assert_text(&voting.cluster, 1, "key", "third");
         voting_close(&voting);
     }
@@ -82,23 +82,27 @@ static void a_refused_write_never_replaces_a_later_one(void **state)
 
 typedef struct {
     int arrivals;
-    cake__forwarded_t *held;
+    cake__forwarded_t *held[2];
 } holding_t;
 
-static void hold_third_and_refuse_second(cake__forwarded_t *request, void *arg)
+static void hold_second_and_third(cake__forwarded_t *request, void *arg)
 {
     holding_t *holding = arg;
-    if (++holding->arrivals == 2)
-        cake__forwarded_refuse(request, CAKE_EBUSY);
-    else if (holding->arrivals == 3)
-        holding->held = request;
+    if (++holding->arrivals == 2 || holding->arrivals == 3)
+        holding->held[holding->arrivals - 2] = request;
     else
         cake__serve_write(request, NULL);
 }
 
-static int serve_held(void *arg)
+static int refuse_held(void *request)
 {
-    cake__serve_write(((holding_t *)arg)->held, NULL);
+    cake__forwarded_refuse(request, CAKE_EBUSY);
+    return 0;
+}
+
+static int serve_held(void *request)
+{
+    cake__serve_write(request, NULL);
     return 0;
 }
 
@@ -108,12 +112,14 @@ static void a_refused_write_waits_for_the_reply_to_a_later_one(void **state)
     holding_t holding = {0};
     int errs[3];
     open_with_voters(&voting, "1");
-    cake__forward_handle(store_at(&voting, 1), CAKE__FORWARD_WRITE, hold_third_and_refuse_second, &holding);
+    cake__forward_handle(store_at(&voting, 1), CAKE__FORWARD_WRITE, hold_second_and_third, &holding);
     for (int i = 0; i < 3; i++)
         start_put(&voting, "key", i == 2 ? "last" : "early", &errs[i]);
-    pass_ms(&voting, 300);
+    pass_ms(&voting, 100);
+    assert_int_equal(cake__store_run(store_at(&voting, 1), refuse_held, holding.held[0]), 0);
+    pass_ms(&voting, 200);
     assert_int_equal(holding.arrivals, 3);
-    assert_int_equal(cake__store_run(store_at(&voting, 1), serve_held, &holding), 0);
+    assert_int_equal(cake__store_run(store_at(&voting, 1), serve_held, holding.held[1]), 0);
     pass_ms(&voting, 300);
     assert_true(errs[0] == 0 && errs[1] == CAKE_EBUSY && errs[2] == 0);
     assert_text(&voting.cluster, 1, "key", "last");
@@ -290,11 +296,11 @@ static void a_reply_is_repeated_on_a_new_connection(void **state)
     holding_t holding = {.arrivals = 2};
     int err;
     open_with_voters(&voting, "1");
-    cake__forward_handle(store_at(&voting, 1), CAKE__FORWARD_WRITE, hold_third_and_refuse_second, &holding);
+    cake__forward_handle(store_at(&voting, 1), CAKE__FORWARD_WRITE, hold_second_and_third, &holding);
     start_put(&voting, "key", "value", &err);
     pass_ms(&voting, 100);
     break_all_connections_silently(&voting);
-    assert_int_equal(cake__store_run(store_at(&voting, 1), serve_held, &holding), 0);
+    assert_int_equal(cake__store_run(store_at(&voting, 1), serve_held, holding.held[1]), 0);
     pass_ms(&voting, 6000);
     assert_int_equal(err, 0);
     voting_close(&voting);

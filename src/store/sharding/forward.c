@@ -428,7 +428,7 @@ static void route(request_t *request)
         return;
     }
     arm_timer(request, request->spec.patience_ms);
-    cake__forward_serve(
+    (void)cake__forward_serve(
         shard->store, NULL, request->id + request->attempt, request->spec.kind, demand_of(request),
         (cake__forwarded_t){shard, request->spec.body, shard->store->node->id, left_ms, request->stamp_limit});
 }

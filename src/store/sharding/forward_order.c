@@ -5,9 +5,9 @@
  * starts a TTL change or a write of a data type only in a later turn, so a write of another kind waits for its reply.
  * A TTL change reads its document first, and therefore waits for the replies of all earlier writes.
  *
- * A voter nearly always accepts or refuses consecutive writes together, and the origin then repeats them in their
- * order. If the voter refuses a write and runs a later one, the earlier write is *overtaken*. That write fails with its
- * refusal, because a repetition would replace the newer value.
+ * A voter that refuses a write also refuses the later writes of that shard in the same message, and the origin repeats
+ * them in their order. A full disk can refuse a write after a later one has started. The earlier write is then
+ * *overtaken*, and fails with its refusal, because a repetition would replace the newer value.
  *
  * If the voter of a write fails, the outcome stays unknown until the timeout. A later write does not wait that long. It
  * advances the clock to the limit of the earlier write's timestamps, and so wins even if the earlier write runs. */
@@ -50,6 +50,12 @@ static bool starts_late(const request_t *request)
     return request->spec.kind != CAKE__FORWARD_WRITE;
 }
 
+/* A voter refuses a write whose limit its clock has reached, even after it has started that write. */
+static bool may_run(const request_t *request)
+{
+    return request->is_sent && clock_now(request->shard->store) < request->stamp_limit;
+}
+
 /* This node starts its own writes immediately, so they need no common message. */
 static bool may_follow(const request_t *request, const request_t *earlier, bool is_sending)
 {
@@ -58,7 +64,7 @@ static bool may_follow(const request_t *request, const request_t *earlier, bool 
         (starts_late(earlier) && earlier->spec.kind != request->spec.kind))
         return false;
     if (peer == NULL || earlier->is_started)
-        return earlier->is_sent;
+        return may_run(earlier);
     return is_sending ? earlier->is_sent && earlier->message == peer->sharding.message_count : is_queued(earlier);
 }
 
@@ -155,7 +161,7 @@ bool cake__tickets_pass_failed(request_t *request)
 bool cake__shard_admit_write(cake__store_shard_t *shard, unsigned slot)
 {
     ticket_t *last = cake__map_get_u64(last_tickets(shard), key_of(shard, slot));
-    if (last != NULL && (last->request->peer != NULL || !last->request->is_sent || starts_late(last->request)))
+    if (last != NULL && (last->request->peer != NULL || !may_run(last->request) || starts_late(last->request)))
         return false;
     overtake(last);
     shard->may_have_staged = true;

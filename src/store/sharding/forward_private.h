@@ -123,9 +123,10 @@ bool cake__shard_has_staged_writes(cake__store_shard_t *shard);
 /* Passes the reply or the refusal of a voter to the request that has sent this tag, unless that request has ended. */
 void cake__forward_take_reply(cake_store_t *store, uint16_t voter, uint64_t id, int refusal, cake_slice_t body);
 
-/* Runs or refuses a request. `origin` is NULL if the request comes from this node. */
-void cake__forward_serve(cake_store_t *store, cake__peer_t *origin, uint64_t id, unsigned kind, demand_t demand,
-                         cake__forwarded_t request);
+/* Runs or refuses a request. `origin` is NULL if the request comes from this node. Returns the refusal if the
+ * request has not reached its handler, and otherwise 0. */
+int cake__forward_serve(cake_store_t *store, cake__peer_t *origin, uint64_t id, unsigned kind, demand_t demand,
+                        cake__forwarded_t request);
 
 /* Returns false if there is no memory for the reply. */
 bool cake__forward_send_reply(cake_store_t *store, cake__peer_t *origin, uint64_t id, int refusal, cake_slice_t body);

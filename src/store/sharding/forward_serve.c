@@ -141,16 +141,17 @@ static void on_barrier(const cake_result_t *result, void *arg)
         cake__forwarded_refuse(&served->request, err);
 }
 
-void cake__forward_serve(cake_store_t *store, cake__peer_t *origin, uint64_t id, unsigned kind, demand_t demand,
-                         cake__forwarded_t request)
+int cake__forward_serve(cake_store_t *store, cake__peer_t *origin, uint64_t id, unsigned kind, demand_t demand,
+                        cake__forwarded_t request)
 {
     cake__forwarding_t *forwarding = forwarding_of(store);
     int err = check_request(store, kind, &request);
     err = err != 0 ? err : check_copy(request.shard, demand);
     served_t *served = err == 0 ? cake__malloc(store->alloc, sizeof *served + request.body.len) : NULL;
     if (served == NULL) {
-        (void)cake__forward_send_reply(store, origin, id, err != 0 ? err : CAKE_ENOMEM, cake__slice(NULL, 0));
-        return;
+        err = err != 0 ? err : CAKE_ENOMEM;
+        (void)cake__forward_send_reply(store, origin, id, err, cake__slice(NULL, 0));
+        return err;
     }
     *served = (served_t){.request = request, .peer = origin, .id = id, .kind = kind};
     if (request.body.len > 0)
@@ -164,12 +165,48 @@ void cake__forward_serve(cake_store_t *store, cake__peer_t *origin, uint64_t id,
     else if ((err = cake__read_barrier(store, cake__slice_str(request.shard->name),
                                        cake__forwarded_level(&request, demand.read_level), on_barrier, served)) != 0)
         cake__forwarded_refuse(&served->request, err);
+    return 0;
 }
 
 /* ---- Incoming messages ------------------------------------------------------------------------------------------- */
 
+/* A message has had writes of these shards refused. A full list stands for all shards. */
+typedef struct {
+    size_t count;
+    struct {
+        const cake__store_shard_t *shard;
+        int err;
+    } shards[16];
+} refusals_t;
+
+static int find_refusal(const refusals_t *refusals, const cake__store_shard_t *shard)
+{
+    for (size_t i = 0; i < refusals->count; i++) {
+        if (refusals->shards[i].shard == shard)
+            return refusals->shards[i].err;
+    }
+    return refusals->count == CAKE_COUNT_OF(refusals->shards) ? CAKE_EBUSY : 0;
+}
+
+/* A write shares the refusal of an earlier write of its shard, so that the origin can repeat both in their order. */
+static void take_write(cake__peer_t *peer, uint64_t id, unsigned kind, demand_t demand, cake__forwarded_t request,
+                       refusals_t *refusals)
+{
+    const uint64_t before = peer->sharding.refusals;
+    int err = find_refusal(refusals, request.shard);
+    if (err != 0) {
+        (void)cake__forward_send_reply(peer->store, peer, id, err, cake__slice(NULL, 0));
+        return;
+    }
+    err = cake__forward_serve(peer->store, peer, id, kind, demand, request);
+    if (peer->sharding.refusals == before)
+        return;
+    refusals->shards[refusals->count].shard = request.shard;
+    refusals->shards[refusals->count++].err = err != 0 ? err : CAKE_EBUSY;
+}
+
 /* Returns whether the item is a write that this node has refused. */
-static bool take_item(cake__peer_t *peer, bool is_ahead, cake__reader_t *reader)
+static bool take_item(cake__peer_t *peer, bool is_ahead, cake__reader_t *reader, refusals_t *earlier)
 {
     cake_store_t *store = peer->store;
     const unsigned kind = cake__get_u8(reader);
@@ -197,12 +234,15 @@ static bool take_item(cake__peer_t *peer, bool is_ahead, cake__reader_t *reader)
     if (reader->err != 0)
         return true;
     const uint64_t refusals = peer->sharding.refusals;
+    const unsigned plain_kind = kind & ~(NEEDS_CURRENT | HAS_AGE | HAS_LEVEL);
     const bool is_slow =
         cake_clock_is_too_far_ahead(&store->node->clock, cake_hlc_unix_ms(request.stamp_limit), clock_now(store));
     if (request.stamp_limit != UINT64_MAX && (is_ahead || is_slow))
         (void)cake__forward_send_reply(store, peer, id, CAKE_EDRIFT, cake__slice(NULL, 0));
+    else if (request.stamp_limit != UINT64_MAX)
+        take_write(peer, id, plain_kind, demand, request, earlier);
     else
-        cake__forward_serve(store, peer, id, kind & ~(NEEDS_CURRENT | HAS_AGE | HAS_LEVEL), demand, request);
+        (void)cake__forward_serve(store, peer, id, plain_kind, demand, request);
     return request.stamp_limit != UINT64_MAX && peer->sharding.refusals != refusals;
 }
 
@@ -215,11 +255,12 @@ void cake__handle_forward(cake_rpc_call_t *call, void *arg)
     cake__peer_t *peer = cake__open_request(store, call, &reader, &hail) == 0 ? cake__peer_heard(store, &hail) : NULL;
     const bool is_accepted = peer != NULL;
     bool has_refused = !is_accepted;
+    refusals_t refusals = {0};
     const bool is_ahead = is_accepted && !cake__stamps_take(store, hail.leads, hail.newest);
     if (is_accepted)
         cake__plan_heard(peer, cake__get_varint(&reader));
     while (is_accepted && cake__reader_left(&reader) > 0 && reader.err == 0)
-        has_refused |= take_item(peer, is_ahead, &reader);
+        has_refused |= take_item(peer, is_ahead, &reader, &refusals);
     const uint8_t response[] = {is_accepted, 1};
     (void)cake_rpc_reply(call, response, has_refused ? 1 : 2);
 }

@@ -383,6 +383,31 @@ static void a_write_does_not_overtake_a_held_one(void **state)
     cluster_close(&cluster);
 }
 
+static void a_held_write_with_an_earlier_deadline_keeps_its_place(void **state)
+{
+    cluster_t cluster = {0};
+    cake_hlc_t timestamps[2] = {0};
+    cluster_open(&cluster, 3, 1, NULL);
+    cake__world_run_for(cluster.world, 20 * SECOND_NS);
+    cluster_crash(&cluster, 1);
+    cake__host_pause(cluster.members[2].host);
+    cake__host_pause(cluster.members[3].host);
+    cluster_start(&cluster, 1);
+    const cake_edit_t edit = {.key = cake_key_str("a"), .value = "v", .len = 1};
+    for (size_t i = 0; i < CAKE_COUNT_OF(timestamps); i++) {
+        const cake_write_options_t options = {
+            .size = sizeof options, .level = CAKE_QUORUM, .timeout_ms = 200 - 100 * i};
+        assert_int_equal(
+            cake_store_write_async(cluster.members[1].store, "ks", &edit, 1, &options, note_timestamp, &timestamps[i]),
+            0);
+    }
+    cake__world_run_for(cluster.world, SECOND_NS);
+    assert_true(timestamps[0] != 0 && timestamps[0] < timestamps[1]);
+    cake__host_resume(cluster.members[2].host);
+    cake__host_resume(cluster.members[3].host);
+    cluster_close(&cluster);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -394,6 +419,7 @@ int main(void)
         cmocka_unit_test(one_replica_that_is_ahead_stops_no_write_of_the_others),
         cmocka_unit_test(nor_does_one_that_does_not_count_yet),
         cmocka_unit_test(a_write_does_not_overtake_a_held_one),
+        cmocka_unit_test(a_held_write_with_an_earlier_deadline_keeps_its_place),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

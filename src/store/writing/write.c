@@ -183,6 +183,24 @@ static bool must_hold(const cake__write_call_t *write)
            CAKE_CONTAINER_OF(write->link.prev, cake__write_call_t, link)->phase == CAKE__WRITE_HELD;
 }
 
+/* A later write can have an earlier deadline, but must not overtake the held writes of its keyspace and level. */
+static void begin_with_earlier(cake__write_call_t *last)
+{
+    cake_store_t *store = last->store;
+    CAKE_LIST_FOR_EACH_SAFE(link, &store->writing->calls)
+    {
+        cake__write_call_t *write = CAKE_CONTAINER_OF(link, cake__write_call_t, link);
+        if (write == last)
+            break;
+        if (write->phase != CAKE__WRITE_HELD || write->level != last->level ||
+            !cake__slice_equal(write->keyspace_name, last->keyspace_name))
+            continue;
+        store->env->ops->timer_cancel(store->env, &write->timer);
+        begin(write);
+    }
+    begin(last);
+}
+
 static void on_deadline(void *arg)
 {
     cake__write_call_t *write = arg;
@@ -196,7 +214,7 @@ static void on_deadline(void *arg)
         return;
     }
     if (write->phase == CAKE__WRITE_HELD && write->store->is_joined) {
-        begin(write); /* it stays, as any write whose level is not reached in time */
+        begin_with_earlier(write); /* it stays, as any write whose level is not reached in time */
         return;
     }
     if (write->phase == CAKE__WRITE_HELD) {
