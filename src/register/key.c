@@ -251,6 +251,8 @@ void cake__key_hand_over(cake_registers_t *registers, cake_slice_t name)
     cake__register_key_t *key = cake__key_get(registers, name);
     if (key == NULL)
         return;
+    if (key->proposer.phase == CAKE__READY && cake__list_is_empty(&key->taken))
+        cake__proposer_give_up(&key->proposer); /* The other proposer has outdated this row and its promise. */
     key->is_handed_over = true;
     cake__key_let_go(key);
 }
