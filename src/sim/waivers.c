@@ -29,12 +29,21 @@ static uint64_t earlier_by(const cake__needs_t *needs, uint64_t duration_ns)
     return needs->sent_ns - cake__min_u64(needs->sent_ns, duration_ns);
 }
 
-/* A node closes all its connections when it takes the UUID of a recovery. */
+/* A node closes all its connections when it takes the UUID of a recovery, and rejects nodes that lack that UUID. */
 static bool has_taken_uuid(const cake__trial_node_t *node, uint64_t since_ns)
 {
     const cake__identity_state_t *state = node->state == CAKE__IS_UP ? node->store->node->identity : NULL;
-    return state != NULL && state->identity.era > 0 &&
-           cake__now_ns(node->store->env) - state->fenced_ns <= cake__world_now_ns(node->trial->world) - since_ns;
+    if (state == NULL || state->identity.era == 0)
+        return false;
+    const uint64_t age_ns = cake__now_ns(node->store->env) - state->fenced_ns;
+    bool is_spreading = false;
+    CAKE__MEMBERS_FOR_EACH(other, node->trial)
+    {
+        is_spreading |= other->state == CAKE__IS_UP && other->store->node->identity != NULL &&
+                        other->store->node->identity->identity.era < state->identity.era;
+    }
+    return age_ns <= cake__world_now_ns(node->trial->world) - since_ns ||
+           (is_spreading && age_ns <= cake__resumption_ns(node->trial));
 }
 
 /* The world does not know which hosts the cluster still needs, or which disks are full. */

@@ -70,6 +70,9 @@ static bool is_expected(const cake__ask_t *ask, int err)
         return true;
     case CAKE_EUNAVAILABLE: /* A voter that is starting has not opened its data types yet. */
         return ask->span.is_forwarded && cake__excuse_error(&needs, CAKE__BY_HOST | CAKE__BY_DUPLICATE);
+    case CAKE_EBUSY: /* After a clock was set back, a node can show an expired collection, and rejects writes to it. */
+        return cake__excuse_store_error(&needs, err) ||
+               cake__waive(ask->node->trial, "error-on-expired-key", ask->node->trial->result->jumps > 0);
     case CAKE_EVERSION:
         return cake__waive(ask->node->trial, "error-of-old-version", cake__may_miss_features(ask->node->trial));
     default:

@@ -132,7 +132,11 @@ static void end(cake__talk_t *talk)
 static void on_late(void *arg)
 {
     cake__talk_t *talk = arg;
-    if (talk->node->is_paused || talk->node->is_slow)
+    const cake__trial_node_t *node = talk->node;
+    /* A backend that fetches values blocks its lane while the source does not respond, like a hung disk. */
+    const bool may_fetch =
+        node->trial->plan.has_fetches && node->state == CAKE__IS_UP && node->store->lanes->pending_bytes > 0;
+    if (node->is_paused || node->is_slow || may_fetch)
         later(talk, LATE_NS, on_late);
     else
         end(talk);
