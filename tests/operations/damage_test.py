@@ -10,7 +10,7 @@ import sys
 from collections.abc import Callable
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
-from processes import Cluster, Node, main, wait_for
+from processes import Cluster, Node, main, run, wait_for
 from registers_test import formed
 from support.redis_client import Client
 
@@ -139,6 +139,9 @@ def test_damaged_logs_of_a_database_repair_each_other(cluster: Cluster) -> None:
     wait_for("the recovery", lambda: b"continues from log entry" in nodes[0].run("recover", "--confirm").out)
     assert nodes[0].run("wait", "--serving").status == 0
     assert Client(nodes[0])("MGET", *range(100)) == values
+    for node in nodes:
+        words = "backup", "--data-dir", node.dir / "data", cluster.dir / f"backup-{node.id}"
+        wait_for("a log without damaged rows", lambda words=words: run(*words).status == 0)
 
 
 if __name__ == "__main__":

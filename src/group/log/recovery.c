@@ -27,6 +27,7 @@ typedef struct {
     bool lacks_shards; /* That meta belongs to the files of a node, instead of a backup of all shards. */
     uint64_t place;
     uint64_t intact_from; /* All rows from this one to the current one are present and valid. */
+    uint64_t damaged_row; /* This is the last row that exists but is invalid, or 0. */
     uint64_t last_row;    /* The meta names this row as the last one. It is 0 if the meta has no valid number. */
     uint64_t scanned_row; /* The current pass has last read this valid row. */
     uint64_t row_sum;     /* This is the sum of the numbers of the valid rows that the current pass has read. */
@@ -187,6 +188,7 @@ static int list_row(recovery_t *recovery, cake__wal_row_t row, bool is_valid)
     cake__wal_t *wal = recovery->groups->wal;
     if (!cake__wal_reserve_row(recovery->groups))
         return CAKE_ENOMEM;
+    recovery->damaged_row = is_valid ? recovery->damaged_row : row.number;
     if (!is_valid)
         recovery->intact_from = row.number + 1;
     else if (row.number != wal->position.row + 1)
@@ -387,6 +389,8 @@ int cake__groups_recover(cake_groups_t *groups)
     }
     if (err == 0 && recovery.is_founder)
         err = cake__groups_found(groups);
+    if (err == 0) /* A damaged row fails every local backup, so it must not wait for the log to grow. */
+        (void)cake__wal_purge(groups, recovery.damaged_row);
     if (err == 0)
         cake__splits_resume(groups);
     cake__map_free(&recovery.files);

@@ -108,7 +108,7 @@ static void update_pinned_row(cake_groups_t *groups)
         live += live_bytes(group);
     }
     const uint64_t horizon = cake__max_u64(first_row_within(wal, 3 * live), wal->purged_row + 1);
-    wal->is_release_due = false;
+    wal->is_release_due = wal->rows[wal->first_row].number <= wal->purged_row;
     wal->unchecked_bytes = 0;
     wal->pinned_row = wal->position.row;
     CAKE__GROUPS_FOR_EACH(group, groups)
