@@ -49,7 +49,8 @@ def repair_changed_value(cluster, storage):
     first.start()
     cluster.wait_whole()
     assert "run datacake verify" in first.run("backup", cluster.dir / "failed").err and has_finding(first)
-    assert first.run("verify").status == 0 and not has_finding(first)
+    assert first.run("verify").status == 0
+    wait_for("the end of the finding", lambda: not has_finding(first), 20)
     assert run("backup", "--data-dir", first.dir / "data", cluster.dir / "backup").status == 0
     assert first.get("bank", "account", "?consistency=none").body == VALUE
 

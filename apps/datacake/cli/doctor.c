@@ -62,21 +62,22 @@ static void print_finding(const json_t *findings, size_t index)
     printf("\n");
 }
 
-/* Prints the nodes that are down, the only remedy, and then the consequences without their own remedies. */
+/* Prints the cause, the only remedy, and then the consequences without their own remedies. */
 static void print_outage(const json_t *outage, const json_t *findings)
 {
     const json_t *finding;
     size_t i;
-    printf("%-*snode_down\n", LABEL_COLUMNS, text_of(outage, "severity"));
+    const char *cause = text_of(outage, "check");
+    printf("%-*s%s\n", LABEL_COLUMNS, text_of(outage, "severity"), cause);
     json_array_foreach(findings, i, finding)
     {
-        if (strcmp(text_of(finding, "check"), "node_down") == 0)
+        if (strcmp(text_of(finding, "check"), cause) == 0)
             print_message(finding);
     }
     print_action(text_of(outage, "action"));
     json_array_foreach(findings, i, finding)
     {
-        if (!is_so(finding, "is_of_outage") || strcmp(text_of(finding, "check"), "node_down") == 0)
+        if (!is_so(finding, "is_of_outage") || strcmp(text_of(finding, "check"), cause) == 0)
             continue;
         printf("%*sConsequence: %s\n", LABEL_COLUMNS / 2, "", text_of(finding, "check"));
         print_message(finding);

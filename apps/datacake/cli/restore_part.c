@@ -278,7 +278,7 @@ static int restore_keys(restore_t *restore, const cake__backup_info_t *info)
         fail(args, 0,
              "warning: a node is older than 0.6.0, so the restore can overwrite keys that clients create meanwhile");
     if (count_writes(restore) > 0 && (status = run_pass(restore, &restore->contents, true)) != 0)
-        return fail(args, status, "stopped after %s; run the command again",
+        return fail(args, status, "stopped after at least %s; run the command again",
                     phrase_count((int64_t)(count_writes(restore) - restore->destination->overtaken), "key").text);
     const uint64_t written = count_writes(restore) - restore->destination->overtaken;
     const uint64_t kept = restore->missing + restore->existing - written;

@@ -22,7 +22,7 @@ void check_shards(const survey_t *survey, findings_t *findings);
 /* Checks the flags and the versions of the nodes. */
 void check_deployment(const survey_t *survey, findings_t *findings);
 
-/* If a node is down, adds the member "outage" to the diagnosis, and marks the findings that belong to that outage.
+/* If a node is down, hung or full, adds the member "outage" to the diagnosis, and marks the findings of that outage.
  * Returns false if the process is out of memory. */
 bool add_outage(json_t *diagnosis);
 

@@ -1,4 +1,5 @@
-/* outage.c combines the nodes that are down, and the findings that follow from their absence, into one outage. */
+/* outage.c combines the nodes that are down, hung or full, and the findings that follow from that cause, into one
+ * outage. */
 #include "diagnosis/checks.h"
 
 static bool has_check(const json_t *finding, const char *const *checks)
@@ -56,34 +57,58 @@ static const char *choose_action(const json_t *findings, size_t down_count)
     return "Start the nodes, or repair their network. For each node that is permanently lost, run: datacake forget ID";
 }
 
-static bool is_node_down(const json_t *finding)
+static bool is_of_full_disk(const json_t *finding, const json_t *nodes)
 {
-    return strcmp(text_of(finding, "check"), "node_down") == 0;
+    static const char *const checks[] = {"log_unwritable", "disk_space", "shard_node_full", "group_replica_error",
+                                         NULL};
+    return has_check(finding, checks) && names_any(finding, nodes);
+}
+
+static bool is_check(const json_t *finding, const char *check)
+{
+    return strcmp(text_of(finding, "check"), check) == 0;
+}
+
+/* Returns the first finding with the gravest kind of cause, or NULL. */
+static json_t *find_cause(const json_t *findings)
+{
+    static const char *const causes[] = {"node_down", "node_unresponsive", "disk_full"};
+    for (size_t kind = 0; kind < sizeof causes / sizeof *causes; kind++) {
+        for (size_t i = 0; i < json_array_size(findings); i++) {
+            if (is_check(json_array_get(findings, i), causes[kind]))
+                return json_array_get(findings, i);
+        }
+    }
+    return NULL;
 }
 
 bool add_outage(json_t *diagnosis)
 {
-    json_t *findings = json_object_get(diagnosis, "findings"), *down = json_array(), *finding;
-    const char *severity = NULL;
-    bool is_complete = down != NULL;
+    json_t *findings = json_object_get(diagnosis, "findings"), *cause = find_cause(findings), *finding;
+    if (cause == NULL)
+        return true;
+    json_t *nodes = json_array();
+    const char *check = text_of(cause, "check"), *severity = NULL;
+    bool is_complete = nodes != NULL;
     size_t i;
     json_array_foreach(findings, i, finding)
     {
-        if (is_node_down(finding))
-            is_complete &= json_array_extend(down, json_object_get(finding, "nodes")) == 0;
-    }
-    if (!is_complete || json_array_size(down) == 0) {
-        json_decref(down);
-        return is_complete;
+        if (is_check(finding, check))
+            is_complete &= json_array_extend(nodes, json_object_get(finding, "nodes")) == 0;
     }
     json_array_foreach(findings, i, finding)
     {
-        if (!is_node_down(finding) && !is_consequence(finding, down))
+        if (!is_check(finding, check) && !is_consequence(finding, nodes) &&
+            !(is_check(cause, "disk_full") && is_of_full_disk(finding, nodes)))
             continue;
         is_complete &= json_object_set_new(finding, "is_of_outage", json_true()) == 0;
         severity = severity != NULL ? severity : text_of(finding, "severity");
     }
-    const char *action = is_complete ? choose_action(findings, json_array_size(down)) : NULL;
+    /* A node that is alive must be neither started nor removed. */
+    const char *action = !is_complete                   ? NULL
+                         : is_check(cause, "node_down") ? choose_action(findings, json_array_size(nodes))
+                                                        : text_of(cause, "action");
     return json_object_set_new(diagnosis, "outage",
-                               json_pack("{s:s,s:o,s:s}", "severity", severity, "nodes", down, "action", action)) == 0;
+                               json_pack("{s:s,s:s,s:o,s:s}", "check", check, "severity", severity, "nodes", nodes,
+                                         "action", action)) == 0;
 }

@@ -127,9 +127,10 @@ void cake__health_check_fitness(cake__assessment_t *assessment)
         cake__assessment_report(
             assessment, (cake__problem_t){"disk_full", CAKE_SEVERITY_CRITICAL, CAKE__UNREADY, CAKE_ENOSPC},
             "The disk of node %u is full (%.300s). %s", id, fitness.full_disk,
-            fitness.wal_err == CAKE_ENOSPC ? "The reserve is used up too, so the node cannot store deletes.\n"
-                                             "Enlarge the disk, or replace the node."
-                                           : "Reads and deletes still work.\nDelete keys, or enlarge the disk.");
+            fitness.wal_err == CAKE_ENOSPC
+                ? "The reserve is used up too, so the node cannot store deletes.\n"
+                  "Remove other files from the disk. Otherwise enlarge the disk, or replace the node."
+                : "Reads and deletes still work.\nDelete keys, or enlarge the disk.");
 }
 
 /* A node without seeds needs seeds first, which the server's diagnosis advises. */

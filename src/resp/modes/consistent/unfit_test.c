@@ -489,7 +489,7 @@ static void a_node_whose_disk_is_too_small_resumes_on_a_larger_disk(void **state
         assert_string_equal(set_value(site, 2, key, 20000).reply, "+OK\r\n");
         wait_ms(&site->test, 100);
     }
-    assert_unready(&site->test, 1, "Enlarge the disk, or replace the node.");
+    assert_unready(&site->test, 1, "enlarge the disk, or replace the node.");
     assert_reply(site, 1, "DEL k0\r\n", ":1\r\n");
     fixture.disks[1].total_bytes = 100 * DISK_BYTES;
     await_ready(&site->test, 1);
