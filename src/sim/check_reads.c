@@ -102,7 +102,7 @@ static bool may_voter_show(const cake__op_t *op, cake_hlc_t found)
         const cake__stamp_t before = seen_before(op, node);
         const size_t place = cake__place(op, 0);
         if (cake__may_have_run(node, op) &&
-            (node->has_lost_disk || is_lawful(&before, &node->disk.seen[place], found) ||
+            (node->has_lost_disk || node->had_duplicate || is_lawful(&before, &node->disk.seen[place], found) ||
              is_lawful(&before, &node->disk.erased[place], found)))
             return true;
     }

@@ -228,6 +228,8 @@ void cake__node_up(cake__trial_node_t *node, bool with_seeds)
     cake__picture_look(trial, node->id, CAKE__LOOKS_UP);
     trial->blocking++;
     int err = start_node(node, with_seeds);
+    if (node->started_ns > 0) /* Other blocking events can delay the end of a start for seconds. */
+        cake__host_record_fault(node->host, CAKE__FAULT_HOST);
     if (err != 0)
         give_up_start(node, err);
     else
