@@ -281,7 +281,7 @@ static inline void test_open(test_cluster_t *test, int count)
     assert_int_equal(cake_group_transfer(group_on(test, 1, "g"), 1), 0);
 }
 
-static inline void erase_row(test_cluster_t *test, int id, uint64_t number)
+static inline void erase_log_row(test_cluster_t *test, int id, uint64_t number)
 {
     uint8_t key[8];
     cake__store_be(key, number, sizeof key);

@@ -72,7 +72,7 @@ static void a_confirmation_accepts_no_shorter_log(void **state)
     const cake__raft_log_t *log = &group_on(&test, 1, "g")->replica->raft.log;
     const uint64_t row = cake__raft_log_at(log, log->last)->row;
     crash_node(&test, 1);
-    erase_row(&test, 1, row);
+    erase_log_row(&test, 1, row);
     restart_node(&test, 1);
     wait_ms(&test, SETTLE_MS);
     confirm_token(&test, 1, token_of(&listing), CAKE_ECONFLICT, "The confirmation is refused");
@@ -88,7 +88,7 @@ static void a_listing_counts_the_entries_after_a_gap(void **state)
     const cake__raft_log_t *log = &group_on(&test, 1, "g")->replica->raft.log;
     const uint64_t row = cake__raft_log_at(log, log->last - 3)->row;
     crash_nodes(&test, 1, 3);
-    erase_row(&test, 1, row);
+    erase_log_row(&test, 1, row);
     restart_node(&test, 1);
     wait_ms(&test, DEATH_MS);
     recover(&test, 1, false, 0, CAKE_ECONFLICT, "At least 4 entries would be lost");

@@ -371,7 +371,7 @@ static void damage_logs(test_cluster_t *test, const int gaps[][2], size_t gap_co
     for (int id = 1; id <= 3; id++)
         crash_node(test, id);
     for (size_t i = 0; i < gap_count; i++)
-        erase_row(test, gaps[i][0], rows[i]);
+        erase_log_row(test, gaps[i][0], rows[i]);
 }
 
 static int purge_log(void *arg)
@@ -444,7 +444,7 @@ static void a_lagging_replica_fills_a_gap(void **state)
     wait_ms(&test, 1000);
     crash_node(&test, 1);
     crash_node(&test, 2);
-    erase_row(&test, 1, row);
+    erase_log_row(&test, 1, row);
     restart_node(&test, 1);
     restart_node(&test, 3);
     wait_ms(&test, 6000);
