@@ -73,8 +73,8 @@ static const char *advise_on_previous_disk(const cake__assessment_t *assessment,
     if (cake__replica_is_active(replica) || !cake__has_had_first_contact(assessment) ||
         cake__is_any_node_missing(assessment))
         return cake__advise_on_majority(assessment);
-    return "A log that is damaged, copied, or moved to another file system does not vote. Unless an intact original "
-           "will run again, run: datacake recover";
+    return "A data directory that was damaged, copied, or moved to another file system does not vote. If the original "
+           "will never run again, run: datacake recover";
 }
 
 static void check_replica(cake__assessment_t *assessment, const cake__group_replica_t *replica)
