@@ -33,9 +33,9 @@ typedef struct cake_segments_options {
     int (*open_previous)(const char *dir, cake_storage_t **storage, void *arg);
     /* This pointer is passed to open_previous. */
     void *arg;
-    /* If this member is true, cake_segments_open discards the batches whose frames are damaged, and marks the backend as
-     * a copy (CAKE_JOINED_IN_COPY). Set it only for the write-ahead log of groups, whose replicas then stop voting and
-     * repair each other. Default: such damage makes cake_segments_open fail with CAKE_ECORRUPT. */
+    /* If this member is true, cake_segments_open discards the batches whose frames are damaged, and marks the backend
+     * as a copy (CAKE_JOINED_IN_COPY). Set it only for the write-ahead log of groups, whose replicas then stop voting
+     * and repair each other. Default: such damage makes cake_segments_open fail with CAKE_ECORRUPT. */
     bool discards_damaged_batches;
 } cake_segments_options_t;
 

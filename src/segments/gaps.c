@@ -1,7 +1,7 @@
 /* gaps.c makes the files valid again after the loader has skipped damaged frames.
  *
- * A gap may hide the last batch, whose loss the owner cannot notice. The mark of a copy must therefore be durable before
- * the gaps disappear. After a crash between the two steps, the next start finds the same gaps. */
+ * A gap may hide the last batch, whose loss the owner cannot notice. The mark of a copy must therefore be durable
+ * before the gaps disappear. After a crash between the two steps, the next start finds the same gaps. */
 #include "segments/segments.h"
 
 #include <errno.h>

@@ -77,6 +77,8 @@ def test_a_node_that_hangs_does_not_block_the_diagnosis(cluster: Cluster) -> Non
     with concurrent.futures.ThreadPoolExecutor(8) as pool:
         for diagnosis in pool.map(diagnose, [first] * 8):
             assert diagnosis["status"] != "ok" and diagnosis["nodes"][1]["report"] in ("failed", "down")
+            outage, is_down = diagnosis["outage"], diagnosis["outage"]["check"] == "node_down"
+            assert outage["nodes"] == [2] and (is_down or outage["action"].startswith("Check that the node is running"))
     second.process.send_signal(signal.SIGCONT)
 
 

@@ -1,8 +1,8 @@
 /* restore_journal.h records the keys that a restore has begun to write in several steps, and has not finished.
  *
  * Such a key exists, so a repeated restore of missing keys would keep the fragment and report success. The journal is a
- * JSON object in a file next to the scratch directory. The file exists only while it has keys. Concurrent restores share
- * the file, so each change rereads it under a lock of the directory. */
+ * JSON object in a file next to the scratch directory. The file exists only while it has keys. Concurrent restores
+ * share the file, so each change rereads it under a lock of the directory. */
 #ifndef DATACAKE_APP_CLI_RESTORE_JOURNAL_H
 #define DATACAKE_APP_CLI_RESTORE_JOURNAL_H
 

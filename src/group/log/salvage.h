@@ -9,7 +9,8 @@
  * asks all nodes for the entries that follow the index and term of its last entry. By the log matching property, some
  * leader has had the longer log. A replica never replaces an entry in this way.
  *
- * A node also serves the entries before its first gap, but only to fill a gap, or if its damaged snapshot excludes it from a rescue.
+ * A node also serves the entries before its first gap, but only to fill a gap, or if its damaged snapshot excludes it
+ * from a rescue.
  *
  *      request   group ID u64, index, term, the index at which the next run of the requester continues or 0
  *      reply     the term and the index of the latest entry that the node has, entries

@@ -48,6 +48,7 @@
 #include "store/replicas/join.h"
 #include "store/replicas/majority.h"
 #include "store/replicas/peers.h"
+#include "store/replicas/registry_private.h"
 #include "store/replicas/removal.h"
 #include "store/replicas/settle.h"
 #include "store/sending/distributor.h"
@@ -57,26 +58,12 @@
 
 #define URGENT_PERCENT      75u
 #define URGENT_MS           10000u
-#define REPLICA_META        "replica/"
-#define REPLACED_META       "base/"
-#define META_VERSION        2u
 #define EXCHANGE_TIMEOUT_MS 5000u
 #define EXCHANGE_PAUSE_MS   10u /* between two with one peer; its next hail tells what still differs */
 #define LENGTH_MAX          (1u << 30)
 #define DISKS_SKIPPED_MAX   (1u << 13)
 
 /* ---- the set ------------------------------------------------------------------------------------------------------*/
-
-static bool is_replica(uint32_t length)
-{
-    return length % 2 == 1;
-}
-
-/* What an id adds to the hash. */
-static uint32_t hash_of(uint16_t node_id, uint32_t length)
-{
-    return is_replica(length) ? (uint32_t)cake__mix64((uint64_t)node_id << 32 | length) : 0;
-}
 
 typedef struct registration registration_t;
 static registration_t *store_entry(cake_store_t *store, uint16_t node_id, cake__peer_t *peer);
@@ -186,7 +173,8 @@ struct registration {
     forget_request_t *request; /* NULL: nobody waits for it */
     uint16_t node_id;
     uint32_t length;
-    /* The batch has the entry, the claim or a peer's version and replaced disk, and the base if it is not stored yet. */
+    /* The batch has the entry, the claim or a peer's version and replaced disk, and the base if it is not stored
+     * yet. */
     cake_meta_write_t metas[4];
     char name[24], replaced_name[24];
     uint8_t value[96], replaced[4];
@@ -298,96 +286,6 @@ void cake__registry_store_again(cake_store_t *store)
 void cake__registry_store(cake__peer_t *peer)
 {
     (void)store_entry(peer->store, peer->node_id, peer);
-}
-
-typedef struct {
-    cake_store_t *store;
-    uint32_t claim;
-    int err;
-} loading_t;
-
-static int on_claim(void *loading, cake_slice_t name, cake_slice_t value)
-{
-    if (value.len == sizeof(uint32_t))
-        ((loading_t *)loading)->claim = (uint32_t)cake__load_le(value.data, sizeof(uint32_t));
-    return 0;
-}
-
-/* Returns 0 if the name has no valid id after the prefix. */
-static uint16_t id_in(cake_slice_t name, const char *prefix)
-{
-    unsigned long id = 0;
-    for (size_t i = strlen(prefix); i < name.len && id <= UINT16_MAX; i++)
-        id = id * 10 + (unsigned long)(((const char *)name.data)[i] - '0');
-    return id > UINT16_MAX ? 0 : (uint16_t)id;
-}
-
-static int on_entry(void *arg, cake_slice_t name, cake_slice_t value)
-{
-    loading_t *loading = arg;
-    cake_store_t *store = loading->store;
-    const uint8_t *at = value.data;
-    const uint16_t node_id = id_in(name, REPLICA_META);
-    size_t head = value.len > 0 && at[0] == 1 ? 9 : 13;
-    if (value.len < head || value.len - head >= sizeof((cake__peer_t *)0)->data_center || at[0] == 0 ||
-        at[0] > META_VERSION || node_id == 0)
-        return loading->err = CAKE_ECORRUPT;
-    uint32_t length = head == 9 ? 1 : (uint32_t)cake__load_le(at + 9, 4);
-    if (node_id == cake_node_id(store->node)) {
-        cake_slice_t data_center = cake__slice(at + head, value.len - head);
-        bool is_same_place = cake__slice_equal(data_center, cake__slice_str(cake_node_data_center(store->node)));
-        store->settling->own_length = store->settling->own_stored = length;
-        const bool is_own = store->is_joined ? !store->is_alone : length == loading->claim;
-        store->settling->is_claimed = is_own && is_replica(length) && is_same_place;
-        store->settling->registry += hash_of(node_id, length);
-        return 0;
-    }
-    cake__peer_t *peer = cake__peer_learn(store, node_id);
-    if (peer == NULL)
-        return loading->err = CAKE_ENOMEM;
-    peer->length = peer->settling.stored = length;
-    peer->is_replica = is_replica(length);
-    store->settling->registry += hash_of(node_id, length);
-    cake__peer_heard_before(peer, cake__load_le(at + 1, 8));
-    peer->stored_wall_ms = peer->settling.heard_before_ms = peer->heard_wall_ms;
-    memcpy(peer->data_center, at + head, value.len - head);
-    peer->is_placed = value.len > head;
-    return 0;
-}
-
-/* A replaced disk is always older than the present disk, so this function ignores any other length. */
-static void note_replaced(cake_store_t *store, uint16_t node_id, uint64_t length)
-{
-    cake__settling_t *settling = store->settling;
-    cake__peer_t *peer = cake__peer_find(store, node_id);
-    if (node_id == cake_node_id(store->node) && length < settling->own_length)
-        settling->own_replaced = (uint32_t)cake__max_u64(settling->own_replaced, length);
-    else if (peer != NULL && length < peer->length)
-        peer->settling.replaced = (uint32_t)cake__max_u64(peer->settling.replaced, length);
-}
-
-static int on_replaced(void *store, cake_slice_t name, cake_slice_t value)
-{
-    if (value.len == sizeof(uint32_t))
-        note_replaced(store, id_in(name, REPLACED_META), cake__load_le(value.data, sizeof(uint32_t)));
-    return 0;
-}
-
-int cake__registry_load(cake_store_t *store)
-{
-    loading_t loading = {.store = store};
-    int err = store->storage->ops->metas(store->storage, 0, cake__slice_str(CAKE__CLAIM_META), on_claim, &loading);
-    if (err == 0)
-        err = store->storage->ops->metas(store->storage, 0, cake__slice_str(REPLICA_META), on_entry, &loading);
-    if (loading.err != 0 || err != 0)
-        return loading.err != 0 ? loading.err : err;
-    store->settling->stored_registry = store->settling->registry;
-    err = store->storage->ops->metas(store->storage, 0, cake__slice_str(REPLACED_META), on_replaced, store);
-    if (err == 0)
-        err = cake__versions_load(store);
-    if (err == 0)
-        err = cake__contacts_load(store);
-    return err != 0 ? err : cake__settle_load(store);
 }
 
 /* ---- merging ------------------------------------------------------------------------------------------------------*/
