@@ -33,17 +33,17 @@ static const char *const databases[] = {"store", "registers", CAKE__DATADIR_WAL,
 /* This struct holds the state of the copy of one database, such as the store. */
 typedef struct database_copy {
     const cake__draft_t *draft;
-    bool is_sqlite;   /* This member applies unless the directory has segment files. */
-    bool is_optional; /* A missing database is no error. */
-    bool is_sharded;  /* The store belongs to a cluster with sharded keyspaces. */
-    char shards_mark; /* A write-ahead log has this value of CAKE_SHARDS_META. Without that meta, the member is 0. */
+    bool is_sqlite;     /* This member applies unless the directory has segment files. */
+    bool is_optional;   /* A missing database is no error. */
+    bool is_sharded;    /* The store belongs to a cluster with sharded keyspaces. */
+    bool is_live_store; /* The source is the store of a node, and not a part of a backup. */
+    char shards_mark;   /* A write-ahead log has this value of CAKE_SHARDS_META. Without that meta, the member is 0. */
     char from[CAKE__BACKUP_PATH_MAX];
     char to[CAKE__BACKUP_PATH_MAX];
     cake_log_t log;
     /* This is the first error that the storage backend has logged. It usually names the file and the cause. */
     char detail[DETAIL_MAX];
     uint64_t keyspaces, documents, rows;
-    bool is_live_store; /* The source is the store of a node, and not a part of a backup. */
 } database_copy_t;
 
 int cake__snapshot_read_owner(const cake__draft_t *draft, cake__datadir_owner_t *owner)
