@@ -48,6 +48,13 @@ static bool is_wait_too_short(const cake__wish_t *wish)
            wish->request.timeout_ms * CAKE_NS_PER_MS < CALL_FLIGHTS * trial->plan.crowd * trial->plan.latency_max_ns;
 }
 
+static bool excuse_timeout(const cake__needs_t *needs)
+{
+    const cake__trial_t *trial = needs->node->trial;
+    const bool is_short = trial->registers->timeout_ms * CAKE_NS_PER_MS < CALL_FLIGHTS * trial->plan.latency_max_ns;
+    return cake__excuse_unavailable(needs) || cake__waive(trial, "error-on-short-wait", is_short);
+}
+
 static bool is_explained(const cake__wish_t *wish, const cake__trial_node_t *node, int err)
 {
     const cake__trial_t *trial = wish->history->trial;
@@ -55,10 +62,10 @@ static bool is_explained(const cake__wish_t *wish, const cake__trial_node_t *nod
     switch (err) {
     case CAKE_EUNCERTAIN:
         return !cake__is_reading(wish) &&
-               (cake__waive(trial, "error-on-late-retry", is_late_retry(wish)) || cake__excuse_unavailable(&needs) ||
+               (cake__waive(trial, "error-on-late-retry", is_late_retry(wish)) || excuse_timeout(&needs) ||
                 (wish->try_count > 1 && cake__excuse_error(&needs, CAKE__BY_CLOCK))); /* The ID may seem old. */
     case CAKE_ENOTENOUGHNODES:
-        return cake__waive(trial, "error-on-short-wait", is_wait_too_short(wish)) || cake__excuse_unavailable(&needs);
+        return cake__waive(trial, "error-on-short-wait", is_wait_too_short(wish)) || excuse_timeout(&needs);
     case CAKE_ECLOSED:
         return cake__excuse_unavailable(&needs);
     case CAKE_ENOMEM:
