@@ -118,7 +118,8 @@ static int start_node(cake__trial_node_t *node, bool with_seeds)
         return err;
     /* Servers and instances prepare their nodes, whereas other programs open one part after the other. The
      * workload sharded never prepares, because it would lose the rare seed of the waiver known-polling-of-locks. */
-    node->node->is_preparing = trial->redis != NULL || (!cake__has_sharded_workload(trial) && (node->id + node->starts) % 2 == 0);
+    node->node->is_preparing =
+        trial->redis != NULL || (!cake__has_sharded_workload(trial) && (node->id + node->starts) % 2 == 0);
     cake_store_options_t options = {.size = sizeof options, .machine_name = cake__machine_of(node)};
     options.tombstone_min_age_ms = trial->plan.tombstone_min_age_ms;
     options.hole_age_ms = trial->plan.hole_age_ms;
