@@ -57,7 +57,7 @@ struct cake_registers {
     cake_registers_state_t counts;
 
     bool is_repair_disabled; /* Tests set this member to keep the acceptors different (repair.h). */
-    bool was_forming;        /* An earlier run has accepted the first configuration, but has not stored the result. */
+    bool was_forming;        /* The node stopped after it had accepted the first voters, and before their commit. */
     bool is_founder;         /* This run of the node has been asked to form the first acceptors. */
     bool has_replicas;       /* The groups of this node had replicas at their last report. This member is stored. */
     bool is_stopping;

@@ -45,7 +45,7 @@ static void schedule(cake_registers_t *registers, uint64_t delay_ms)
     cake__shard_planner_t *planner = registers->shard_planner;
     const cake_store_t *store = registers->options.store;
     if (planner->is_running || planner->timer.is_armed || registers->is_stopping || store == NULL ||
-        registers->node->is_preparing || /* The store then considers every peer down. */
+        registers->node->is_preparing || /* Until its node has started, the store sees all peers as down. */
         !(has_request(registers) || (store->sharding->version != 0 && cake__is_coordinator(registers))))
         return;
     planner->timer = CAKE_TIMER_INIT(run_round, registers);

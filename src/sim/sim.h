@@ -213,7 +213,7 @@ struct cake__trial_node {
     uint32_t ops_before_disk_loss;
     uint32_t starts;
     uint64_t started_ns; /* This is the time of the last start. */
-    /* At these times, the last request began while this node had not joined, or did not count toward a quorum. */
+    /* A request last began at these times while this node had not joined, or did not count toward a quorum. */
     uint64_t outside_ns, catching_up_ns;
     uint64_t generation;
     uint32_t center; /* the number of its data centre, from 0 */

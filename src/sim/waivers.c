@@ -29,7 +29,7 @@ static uint64_t earlier_by(const cake__needs_t *needs, uint64_t duration_ns)
     return needs->sent_ns - cake__min_u64(needs->sent_ns, duration_ns);
 }
 
-/* A node closes all its connections when it takes the UUID of a recovery, and rejects nodes that lack that UUID. */
+/* A recovery changes the cluster's UUID. A node that adopts it disconnects, and rejects peers with the old UUID. */
 static bool has_taken_uuid(const cake__trial_node_t *node, uint64_t since_ns)
 {
     const cake__identity_state_t *state = node->state == CAKE__IS_UP ? node->store->node->identity : NULL;

@@ -104,7 +104,7 @@ bool add_outage(json_t *diagnosis)
         is_complete &= json_object_set_new(finding, "is_of_outage", json_true()) == 0;
         severity = severity != NULL ? severity : text_of(finding, "severity");
     }
-    /* A node that is alive must be neither started nor removed. */
+    /* choose_action advises to start or remove nodes, which is wrong for a node that is hung or full. */
     const char *action = !is_complete                   ? NULL
                          : is_check(cause, "node_down") ? choose_action(findings, json_array_size(nodes))
                                                         : text_of(cause, "action");

@@ -27,7 +27,7 @@ typedef struct redis_conf {
     text_t user_lines;
     /* These lists name the ignored directives once each, with ", " after every name. */
     text_t without_effect, unsupported;
-    text_t repeated;   /* This list names the directives for which a later value has replaced a different one. */
+    text_t repeated;   /* This list names the directives that were given more than once with different values. */
     bool has_replaced; /* The current directive has replaced a different value. */
     unsigned file_count;
     /* After an error, the message says where the error is and what to do. */

@@ -31,7 +31,7 @@ static void read_rows(void *arg)
     }
 }
 
-/* A storage backend without concurrent reads allows only the lane of the log. */
+/* The read gets its own lane (I/O thread) if the backend allows concurrent reads, and else queues behind the writes. */
 void cake__row_batch_submit(cake__row_batch_t *batch, cake_event_fn done)
 {
     cake_env_t *env = batch->groups->env;

@@ -18,7 +18,7 @@ static int on_claim(void *loading, cake_slice_t name, cake_slice_t value)
     return 0;
 }
 
-/* Returns 0 if the name has no valid id after the prefix. */
+/* Parses the node ID in the name of a meta, such as "replica/7". Returns 0 if that ID is out of range. */
 static uint16_t id_in(cake_slice_t name, const char *prefix)
 {
     unsigned long id = 0;

@@ -170,7 +170,7 @@ int cake__forward_serve(cake_store_t *store, cake__peer_t *origin, uint64_t id, 
 
 /* ---- Incoming messages ------------------------------------------------------------------------------------------- */
 
-/* A message has had writes of these shards refused. A full list stands for all shards. */
+/* This list has the shards that have refused a write of the current message. A full list stands for all shards. */
 typedef struct {
     size_t count;
     struct {

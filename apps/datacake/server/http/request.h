@@ -210,7 +210,7 @@ struct http {
     uint64_t groups_next_ms;          /* The tick thread next collects the metrics of groups at this time. */
     atomic_bool is_collecting_groups; /* Such a collection is running. */
     _Atomic int64_t certificate_expiry[CERTIFICATE_USES];
-    atomic_bool has_damaged_snapshot; /* The last snapshot has found damaged documents, and no repair has followed. */
+    atomic_bool has_damaged_snapshot; /* The last backup failed on a wrong checksum, and no repair has run since. */
     atomic_bool is_backing_up;        /* A request for /backup is running. */
     /* The thread of backup_schedule.h sets these metrics. */
     struct {
