@@ -1,5 +1,6 @@
 """Tests that the restore of a part destroys no live data when it cannot finish."""
 import contextlib
+import json
 import pathlib
 import select
 import socket
@@ -132,9 +133,40 @@ def test_a_repeated_restore_does_not_accept_an_incomplete_collection(cluster: Cl
     with restore_until(node, backup, b"final job", flags=()):
         wait_for("a part of the list", lambda: client("LLEN", "jobs") > 0)
     assert 0 < client("LLEN", "jobs") < 20001
-    assert start_restore(node, backup, "--db=0").wait() == 5
-    assert client("DEL", "jobs") == 1 and start_restore(node, backup, "--db=0").wait() == 0
-    assert client("LLEN", "jobs") == 20001 and not list(cluster.dir.glob("datacake-unfinished-*"))
+    repeated = node.run("restore", backup, "--db=0")  # This command has another TMPDIR.
+    assert repeated.status == 5 and "possibly incomplete: jobs" in repeated.err
+    assert client("DEL", "jobs") == 1 and node.run("restore", backup, "--db=0").status == 0
+    assert client("LLEN", "jobs") == 20001 and client("KEYS", "*") == [b"jobs"]
+
+
+def test_a_keyspace_records_the_collections_of_a_failed_restore(cluster: Cluster) -> None:
+    node, backup = start(cluster), cluster.dir / "backup"
+    lines = [{"map": name, "field": str(field), "value": "x" * (600 << 10)} for name in "ab" for field in range(4)]
+    assert node.ask("POST", "/kv/shop", "".join(json.dumps(line) + "\n" for line in lines).encode()).status == 200
+    succeed(node.run("backup", backup))
+    node.stop()
+    node.flags = (*node.flags, "--storage", "memory", "--data-dir", str(cluster.dir / "other"), "--max-memory-mib", "2")
+    node.start()
+    restore = "restore", backup, "--keyspace", "shop", "--confirm"
+    assert "possibly incomplete: a" in node.run(*restore).err
+    assert node.ask("PUT", "/maps/shop/a/0", b"fragment").status == 200
+    repeated = node.run(*restore)
+    assert repeated.status == 5 and "an interrupted restore may have left 1 key incomplete" in repeated.err
+    assert node.ask("DELETE", "/maps/shop/datacake-restore:incomplete").status == 200
+    assert "kept 1 key" in succeed(node.run(*restore, "--match", "a"))
+
+
+def test_a_user_without_rights_for_the_journal_can_restore(cluster: Cluster) -> None:
+    node, backup = start(cluster, *REDIS, "--redis-db", "0=data"), cluster.dir / "backup"
+    client = Client(node)
+    assert client("SADD", "app:cart", "saved") == 1
+    succeed(node.run("backup", backup))
+    assert client("DEL", "app:cart") == 1
+    assert client("ACL", "SETUSER", "app", "on", ">secret", "~app:*", "+@all") == b"OK"
+    (cluster.dir / "password").write_text("secret")
+    result = node.run("restore", backup, "--db=0", "--redis-user=app", "--redis-password", cluster.dir / "password")
+    assert result.status == 0 and "may not read the key datacake-restore:incomplete" in result.err, result.err
+    assert client("KEYS", "*") == [b"app:cart"]
 
 
 if __name__ == "__main__":
