@@ -168,6 +168,18 @@ def test_strong_keys_move_in_both_directions(cluster: Cluster) -> None:
     assert client("GET", "lease") == b"ada" and client("TTL", "lease") > 0 and client("GET", "doomed") is None
 
 
+def test_an_earlier_export_does_not_decide_the_mode_of_later_keys(cluster: Cluster) -> None:
+    node = cluster.add(*flags("consistent"))
+    wait_for_all([node])
+    convert(node, "--to", "data")
+    restart_all([node], "strong")
+    assert Client(node)("SET", "lease", "ada") == b"OK"
+    restart(node, "consistent")
+    wait_for("the refusal", lambda: "--from strong" in node.run("convert", "0", "--from", "data").err)
+    assert "moved 1 key" in convert(node, "--from", "strong")
+    assert Client(node)("GET", "lease") == b"ada"
+
+
 def test_strong_keys_are_found_without_a_record_of_their_mode(cluster: Cluster) -> None:
     """Version 0.3.0 wrote no file "strong", and neither a backup nor a strong prefix has one."""
     node = cluster.add(*flags("strong"), "--redis-db", "1=data", "--redis-db", "2=strong")

@@ -84,7 +84,10 @@ static bool check_node(const conversion_t *conversion, const survey_node_t *node
     if (!node->member.is_self && conversion->attempt == 0 && is_so(modes, "is_converting"))
         return problem_set(conversion->problem, PROBLEM_FATAL,
                            "node %u is running another conversion; wait until it has ended", id);
-    const bool is_beginning = conversion->attempt != 0 && conversion->consistent_port.fence == 0;
+    const uint64_t fence = conversion->consistent_port.fence;
+    const bool is_beginning =
+        conversion->attempt != 0 &&
+        (fence == 0 || (conversion->request->is_to_consistent && (fence & STAGE_BITS) == STAGE_EXPORTED));
     if (is_beginning && !check_held_mode(conversion, node))
         return false;
     return !needs_consistent || (number_of(modes, "other_dbs") >> db & 1) == 0 ||
@@ -202,22 +205,25 @@ static bool enter_stage(conversion_t *conversion, stage_t stage)
 }
 
 /* An empty database can be removed and added in another mode without a conversion, which outdates a fence at EXPORTED.
- * The old mode in the settings is then newer, because no conversion with another mode starts while it is stored. */
-static bool is_fence_outdated(const conversion_t *conversion)
+ * The mode whose keys the database awaits is then newer. Returns that mode, or NULL if the fence is current. */
+static const char *find_newer_mode(const conversion_t *conversion)
 {
-    return current_stage(conversion) == STAGE_EXPORTED &&
-           record_stored_mode(conversion->node->modes, conversion->request->db) != NULL;
+    return current_stage(conversion) == STAGE_EXPORTED ? record_awaited_mode(conversion->node, conversion->request->db)
+                                                       : NULL;
 }
 
 /* Reads the fence of an earlier attempt, and replaces it with one of this attempt. */
 static bool take_over(conversion_t *conversion)
 {
     const conversion_request_t *request = conversion->request;
-    const char *stored = record_stored_mode(conversion->node->modes, request->db);
-    if (stored != NULL && (strcmp(stored, "strong") == 0) != conversion->is_strong)
-        return refuse_other_mode(conversion, stored);
     if (!swap_fence(conversion, 0))
         return false;
+    const char *newer = find_newer_mode(conversion);
+    const char *known = newer != NULL ? newer : record_stored_mode(conversion->node->modes, request->db);
+    if (known != NULL && (strcmp(known, "strong") == 0) != conversion->is_strong) {
+        conversion->result->is_unfinished = false;
+        return refuse_other_mode(conversion, known);
+    }
     const stage_t stage = current_stage(conversion);
     const uint64_t fence = conversion->consistent_port.fence;
     const bool was_strong = (fence & STRONG_BIT) != 0, was_import = stage < STAGE_EXPORTING;
@@ -226,7 +232,7 @@ static bool take_over(conversion_t *conversion)
         return true;
     if (was_strong == conversion->is_strong && (request->is_to_consistent || !was_import))
         return enter_stage(conversion, stage);
-    if ((stage == STAGE_CLOSED && request->may_take_over) || is_fence_outdated(conversion))
+    if ((stage == STAGE_CLOSED && request->may_take_over) || newer != NULL)
         return enter_stage(conversion, stage);
     if (was_strong == conversion->is_strong && stage == STAGE_IMPORTING && request->may_take_over)
         return enter_stage(conversion, STAGE_EXPORTED); /* The other mode still has all keys. */
@@ -549,8 +555,8 @@ bool conversion_find_unfinished(const conversion_host_t *host, unsigned db, unfi
     *problem = result.problem;
     if (stage == STAGE_NONE || stage > STAGE_EXPORTED) /* The fence of a restore has the last number. */
         *out = (unfinished_conversion_t){record_awaited_mode(host->node, db)};
-    else if (is_fence_outdated(&conversion))
-        *out = (unfinished_conversion_t){record_stored_mode(host->node->modes, db), .can_end_outside = true};
+    else if (find_newer_mode(&conversion) != NULL)
+        *out = (unfinished_conversion_t){find_newer_mode(&conversion), .can_end_outside = true};
     else
         *out = (unfinished_conversion_t){(conversion.consistent_port.fence & STRONG_BIT) != 0 ? "strong" : "data",
                                          stage == STAGE_IMPORTING || stage >= STAGE_EXPORTING, stage == STAGE_CLOSED};
