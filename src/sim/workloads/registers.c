@@ -48,13 +48,6 @@ static bool is_wait_too_short(const cake__wish_t *wish)
            wish->request.timeout_ms * CAKE_NS_PER_MS < CALL_FLIGHTS * trial->plan.crowd * trial->plan.latency_max_ns;
 }
 
-static bool excuse_timeout(const cake__needs_t *needs)
-{
-    const cake__trial_t *trial = needs->node->trial;
-    const bool is_short = trial->registers->timeout_ms * CAKE_NS_PER_MS < CALL_FLIGHTS * trial->plan.latency_max_ns;
-    return cake__excuse_unavailable(needs) || cake__waive(trial, "error-on-short-wait", is_short);
-}
-
 static bool is_explained(const cake__wish_t *wish, const cake__trial_node_t *node, int err)
 {
     const cake__trial_t *trial = wish->history->trial;
@@ -62,10 +55,10 @@ static bool is_explained(const cake__wish_t *wish, const cake__trial_node_t *nod
     switch (err) {
     case CAKE_EUNCERTAIN:
         return !cake__is_reading(wish) &&
-               (cake__waive(trial, "error-on-late-retry", is_late_retry(wish)) || excuse_timeout(&needs) ||
+               (cake__waive(trial, "error-on-late-retry", is_late_retry(wish)) || cake__excuse_unavailable(&needs) ||
                 (wish->try_count > 1 && cake__excuse_error(&needs, CAKE__BY_CLOCK))); /* The ID may seem old. */
     case CAKE_ENOTENOUGHNODES:
-        return cake__waive(trial, "error-on-short-wait", is_wait_too_short(wish)) || excuse_timeout(&needs);
+        return cake__waive(trial, "error-on-short-wait", is_wait_too_short(wish)) || cake__excuse_unavailable(&needs);
     case CAKE_ECLOSED:
         return cake__excuse_unavailable(&needs);
     case CAKE_ENOMEM:
@@ -408,8 +401,8 @@ void cake__registers_new(cake__trial_t *trial)
     if (trial->scenes == NULL && !all->is_first_use_forming && below(trial, 64) == 0)
         all->patience_ms = 1200; /* less than gossip may take: forming would miss nodes */
     all->timeout_ms = 300 + below(trial, 4000);
-    if (trial->groups != NULL || trial->shards != NULL) /* Their work after the faults uses this timeout. */
-        all->timeout_ms = cake__max_u64(all->timeout_ms, CALL_FLIGHTS * trial->plan.latency_max_ns / CAKE_NS_PER_MS);
+    /* The timeout must leave a call enough time for its round trips. */
+    all->timeout_ms = cake__max_u64(all->timeout_ms, CALL_FLIGHTS * trial->plan.latency_max_ns / CAKE_NS_PER_MS);
     all->keys = 1 + (uint32_t)below(trial, CAKE__KEYS_IN_USE);
     all->mean_ms = below(trial, 24) == 0 ? 100 : 1600;
     all->wishes_left = trial->options.seconds * 1000 / all->mean_ms;
