@@ -78,6 +78,7 @@ class Node:
     :param capacity_bytes: The node's share of each sharded keyspace is proportional to this number. Default: the size
         of the disk.
     :param shrink: With ``False``, the files of the backend keep their freed space, instead of returning it to the disk.
+    :param checksums: With ``False``, the backend neither writes nor verifies checksums.
     :raises InvalidError: A setting is invalid.
     :raises ConflictError: The address is in use, or the data directory belongs to another node.
     :raises BusyError: Another running node is using the data directory.
@@ -93,12 +94,13 @@ class Node:
                  extensions: Iterable[Extension] = (),
                  machines: Iterable[type[StateMachine]] | None = None, snapshot_after_bytes: int | None = None,
                  bootstrap_expect: int | None = None, replace_after: Duration = 300,
-                 sharded: Iterable[int] = (), capacity_bytes: int | None = None, shrink: bool = True) -> None:
+                 sharded: Iterable[int] = (), capacity_bytes: int | None = None, shrink: bool = True,
+                 checksums: bool = True) -> None:
         self._aio = aio.Node(id, listen, seeds=seeds, data=data, storage=storage, advertise=advertise, cluster=cluster,
                              data_center=data_center, keys=keys, tls=tls, timeout=timeout, redis=redis,
                              machines=machines, snapshot_after_bytes=snapshot_after_bytes,
                              bootstrap_expect=bootstrap_expect, replace_after=replace_after, sharded=sharded,
-                             capacity_bytes=capacity_bytes, shrink=shrink)
+                             capacity_bytes=capacity_bytes, shrink=shrink, checksums=checksums)
         block(self._aio.start())
         self.id, self.address, self.redis_address = id, self._aio.address, self._aio.redis_address
         try:
