@@ -24,8 +24,10 @@ int __wrap_glob(const char *pattern, int flags, int (*on_error)(const char *, in
 static void check_settings(const redis_conf_t *conf)
 {
     uint64_t number;
+    directive_t maxmemory;
     CAKE_ASSERT(parse_number(redis_conf_get(conf, SETTING_PORT, "0"), 0, UINT16_MAX, &number) == 0);
-    CAKE_ASSERT(parse_number(redis_conf_get(conf, SETTING_MAXMEMORY, "0"), 0, UINT64_MAX >> 20, &number) == 0);
+    CAKE_ASSERT(directive_find("maxmemory", &maxmemory));
+    CAKE_ASSERT(parse_number(redis_conf_get(conf, maxmemory.setting, "0"), 0, UINT64_MAX >> 20, &number) == 0);
     for (size_t i = 0; i < conf->port_value_count; i++)
         (void)cake__redis_check_value((cake__redis_value_t){conf->port_values[i].setting, conf->port_values[i].text});
     /* A value must not be able to begin another line of the ACL file. */

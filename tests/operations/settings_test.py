@@ -412,5 +412,15 @@ def test_a_stored_value_is_reported_if_it_overrides_a_flag_with_the_default(clus
     wait_finding(node, "setting_overridden", "advice", [1], "config unset maxmemory-policy")
 
 
+def test_a_node_warns_about_the_parts_of_its_flags_that_it_ignores(cluster: Cluster) -> None:
+    for values in ["0=data,level=all,level=none"], ["*=consistent", "*=consistent,sharded"]:
+        node = cluster.add(*REDIS, *(f"--redis-db={value}" for value in values), "--timeout-ms=9", "--timeout-ms=900")
+        assert f"ignoring a part of --redis-db {values[0]}," in (node.dir / "log").read_text()
+        assert "ignoring a value of --timeout-ms" in (node.dir / "log").read_text()
+        node.stop()
+        cluster.nodes.remove(node)
+        shutil.rmtree(node.dir)
+
+
 if __name__ == "__main__":
     sys.exit(main(globals()))

@@ -114,9 +114,9 @@ static int read_flag(launch_t *launch, char *const *words, size_t count, size_t 
     char name[64], *attached = strpbrk(words[0], "= ");
     (void)snprintf(name, sizeof name, "%.*s", (int)strcspn(words[0] + 2, "= "), words[0] + 2);
     const flag_t *flag = cake__flag_find(name);
-    const directive_t *directive = directive_find(name);
-    const bool has_one_value =
-        flag != NULL ? flag->value != NULL : directive != NULL && directive_has_one_value(directive);
+    directive_t directive;
+    const bool is_directive = directive_find(name, &directive);
+    const bool has_one_value = flag != NULL ? flag->value != NULL : is_directive && directive_has_one_value(&directive);
     size_t value_count = 0;
     if (attached != NULL)
         attached++;

@@ -288,7 +288,8 @@ static int apply_value(redis_conf_t *conf, const origin_t *origin, const directi
 
 static int apply(redis_conf_t *conf, const origin_t *origin, const char *name, char *const *words, size_t count)
 {
-    const directive_t *directive = is_plausible_name(name) ? directive_find(name) : NULL;
+    directive_t found;
+    const directive_t *directive = is_plausible_name(name) && directive_find(name, &found) ? &found : NULL;
     if (count > 1 && strcmp(words[0], "=") == 0)
         return refuse(conf, origin, "write a directive without =, or pass a file of datacake serve with --config");
     if (directive == NULL)

@@ -41,15 +41,17 @@ static void check_error(const char *text, const char *part)
 
 static void values_mean_what_they_mean_in_redis(void **state)
 {
+    directive_t maxmemory;
+    assert_true(directive_find("MaxMemory", &maxmemory));
     check_value("# it's a comment\n\n\tPORT  1\r\nport 2 # it's the last", SETTING_PORT, "2");
     check_value("requirepass #a", SETTING_REQUIREPASS, "#a");
     check_value("requirepass a\\n#b", SETTING_REQUIREPASS, "a\\n#b");
     check_value("requirepass \"a \\\"\\x41\\xg\\t\"", SETTING_REQUIREPASS, "a \"Axg\t");
     check_value("requirepass 'a\\'\\n'", SETTING_REQUIREPASS, "a'\\n");
     check_value("requirepass a\nrequirepass \"\"", SETTING_REQUIREPASS, "");
-    check_value("maxmemory 2GB", SETTING_MAXMEMORY, "2048");
-    check_value("maxmemory 1g", SETTING_MAXMEMORY, "954");
-    check_value("maxmemory 1", SETTING_MAXMEMORY, "1");
+    check_value("maxmemory 2GB", maxmemory.setting, "2048");
+    check_value("maxmemory 1g", maxmemory.setting, "954");
+    check_value("maxmemory 1", maxmemory.setting, "1");
     check_value("protected-mode NO", SETTING_PROTECTED_MODE, "no");
     check_value("bind a\nbind b  c", SETTING_BIND, "b c");
     check_value("join a\njoin b c", SETTING_JOIN, "a b c");

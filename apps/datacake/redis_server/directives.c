@@ -1,6 +1,8 @@
-/* directives.c lists the directives of Redis 5 to 8 and of Valkey. */
+/* directives.c lists the directives of Redis 5 to 8 and of Valkey, except those that the table of settings names. */
 #include "redis_server/directives.h"
 
+#include "base/base.h"
+#include "datadir/settings/for_server.h"
 #include "resp/server/for_server.h"
 
 #include <fnmatch.h>
@@ -15,7 +17,6 @@ static const directive_t directives[] = {
     {"appendfilename", DIRECTIVE_TEXT, .setting = SETTING_APPENDFILENAME},
     {"appendonly", DIRECTIVE_TEXT, .setting = SETTING_APPENDONLY},
     {"bind", DIRECTIVE_LIST, .setting = SETTING_BIND},
-    {"client-output-buffer-limit", DIRECTIVE_SUM, .setting = SETTING_OUTPUT_LIMITS},
     {"cluster-announce-hostname", DIRECTIVE_TEXT, .setting = SETTING_ANNOUNCE_HOSTNAME},
     {"cluster-announce-ip", DIRECTIVE_TEXT, .setting = SETTING_ANNOUNCE_IP},
     {"cluster-announce-port", DIRECTIVE_NUMBER, .setting = SETTING_ANNOUNCE_PORT, .most = UINT16_MAX},
@@ -29,13 +30,8 @@ static const directive_t directives[] = {
     {"join", DIRECTIVE_SUM, .setting = SETTING_JOIN},
     {"logfile", DIRECTIVE_TEXT, .setting = SETTING_LOGFILE},
     {"loglevel", DIRECTIVE_CHOICE, .setting = SETTING_LOGLEVEL, .words = "debug verbose notice warning nothing"},
-    {"maxclients", DIRECTIVE_NUMBER, .setting = SETTING_MAXCLIENTS, .least = 1, .most = UINT32_MAX},
-    {"maxmemory", DIRECTIVE_SIZE, .setting = SETTING_MAXMEMORY, .most = 1u << 22},
-    {"maxmemory-policy", DIRECTIVE_TEXT, .setting = SETTING_MAXMEMORY_POLICY},
-    {"notify-keyspace-events", DIRECTIVE_TEXT, .setting = SETTING_EVENTS},
     {"port", DIRECTIVE_NUMBER, .setting = SETTING_PORT, .most = UINT16_MAX},
     {"protected-mode", DIRECTIVE_CHOICE, .setting = SETTING_PROTECTED_MODE, .words = "yes no"},
-    {"proto-max-bulk-len", DIRECTIVE_SIZE, .setting = SETTING_MAX_BULK, .least = 1, .most = 1u << 22},
     {"replica-announce-ip", DIRECTIVE_TEXT, .setting = SETTING_SENTINEL_HOST},
     {"replica-announce-port", DIRECTIVE_NUMBER, .setting = SETTING_SENTINEL_PORT, .most = UINT16_MAX},
     {"requirepass", DIRECTIVE_TEXT, .setting = SETTING_REQUIREPASS},
@@ -154,17 +150,40 @@ static const char *const patterns_without_effect[] = {"*[-_]cpulist",
                                                       "tls-protocols",
                                                       "tls-session-*"};
 
-const directive_t *directive_find(const char *name)
+/* Redis accepts larger numbers than the flags, so the translation lowers a value to the maximum of its flag. */
+static bool find_of_flag(const char *name, directive_t *out)
 {
-    static const directive_t without_effect = {"", .kind = DIRECTIVE_NO_EFFECT};
-    static const directive_t of_port = {"", .kind = DIRECTIVE_OF_PORT};
-    for (size_t i = 0; i < sizeof directives / sizeof directives[0]; i++)
-        if (strcasecmp(name, directives[i].name) == 0)
-            return &directives[i];
-    if (cake__redis_find_setting(name) != NULL)
-        return &of_port;
-    for (size_t i = 0; i < sizeof patterns_without_effect / sizeof patterns_without_effect[0]; i++)
-        if (fnmatch(patterns_without_effect[i], name, FNM_CASEFOLD) == 0)
-            return &without_effect;
-    return NULL;
+    static const directive_t forms[] = {[CAKE__DIRECTIVE_WORD] = {.kind = DIRECTIVE_TEXT},
+                                        [CAKE__DIRECTIVE_NUMBER] = {.kind = DIRECTIVE_NUMBER, .most = UINT32_MAX},
+                                        [CAKE__DIRECTIVE_BYTES] = {.kind = DIRECTIVE_SIZE, .most = 1u << 22},
+                                        [CAKE__DIRECTIVE_WORDS] = {.kind = DIRECTIVE_SUM}};
+    unsigned setting = SETTING_OF_FLAG;
+    for (const cake__flag_t *flag = cake__flags; flag->name != NULL; flag++) {
+        if (flag->redis_form == CAKE__DIRECTIVE_OF_PORT)
+            continue;
+        CAKE_ASSERT(setting < SETTING_COUNT);
+        *out = forms[flag->redis_form];
+        out->name = flag->redis_names[0];
+        out->setting = (setting_t)setting++;
+        out->least = flag->least;
+        if (strcasecmp(name, out->name) == 0)
+            return true;
+    }
+    return false;
+}
+
+bool directive_find(const char *name, directive_t *out)
+{
+    for (size_t i = 0; i < CAKE_COUNT_OF(directives); i++) {
+        *out = directives[i];
+        if (strcasecmp(name, out->name) == 0)
+            return true;
+    }
+    if (find_of_flag(name, out))
+        return true;
+    bool is_known = cake__redis_find_setting(name) != NULL;
+    *out = (directive_t){"", .kind = is_known ? DIRECTIVE_OF_PORT : DIRECTIVE_NO_EFFECT};
+    for (size_t i = 0; !is_known && i < CAKE_COUNT_OF(patterns_without_effect); i++)
+        is_known = fnmatch(patterns_without_effect[i], name, FNM_CASEFOLD) == 0;
+    return is_known;
 }

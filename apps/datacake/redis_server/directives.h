@@ -20,16 +20,10 @@ typedef enum setting {
     SETTING_DENIALS, /* Each rename-command adds an ACL rule such as -flushall. */
     SETTING_DIR,
     SETTING_ENDPOINT_TYPE,
-    SETTING_EVENTS,
     SETTING_IO_THREADS,
     SETTING_JOIN,
     SETTING_LOGFILE,
     SETTING_LOGLEVEL,
-    SETTING_MAX_BULK,
-    SETTING_MAXCLIENTS,
-    SETTING_MAXMEMORY,
-    SETTING_MAXMEMORY_POLICY,
-    SETTING_OUTPUT_LIMITS,
     SETTING_PORT,
     SETTING_PROTECTED_MODE,
     SETTING_REQUIREPASS,
@@ -43,7 +37,8 @@ typedef enum setting {
     SETTING_TLS_PORT,
     SETTING_UNIXSOCKET,
     SETTING_UNIXSOCKETPERM,
-    SETTING_COUNT
+    SETTING_OF_FLAG, /* The directives of the table of settings get the numbers from here on, in its order. */
+    SETTING_COUNT = SETTING_OF_FLAG + 8
 } setting_t;
 
 typedef enum directive_kind {
@@ -71,8 +66,8 @@ typedef struct directive {
     const char *advice; /* The error of a refused directive continues with this text. */
 } directive_t;
 
-/* Returns the directive with this name in any case, or NULL if Redis has no such directive. */
-const directive_t *directive_find(const char *name);
+/* Finds the directive with this name in any case. Returns false if Redis has no such directive. */
+bool directive_find(const char *name, directive_t *out);
 
 static inline bool directive_has_one_value(const directive_t *directive)
 {

@@ -30,13 +30,13 @@ static void translate_number(launch_t *launch, setting_t setting, const char *fl
 static void translate_equivalents(launch_t *launch)
 {
     for (const flag_t *flag = cake__flags; flag->name != NULL; flag++) {
-        const directive_t *directive = flag->redis_names[0] == NULL ? NULL : directive_find(flag->redis_names[0]);
-        if (directive == NULL || directive->kind == DIRECTIVE_OF_PORT)
+        directive_t directive;
+        if (flag->redis_form == CAKE__DIRECTIVE_OF_PORT || !directive_find(flag->redis_names[0], &directive))
             continue;
         if (flag->most != 0)
-            translate_number(launch, directive->setting, flag->name, 0);
+            translate_number(launch, directive.setting, flag->name, 0);
         else
-            translate_text(launch, directive->setting, flag->name);
+            translate_text(launch, directive.setting, flag->name);
     }
 }
 
@@ -137,20 +137,21 @@ bool launch_is_cluster_enabled(const launch_t *launch)
     return strcmp(redis_conf_get(&launch->conf, SETTING_CLUSTER_ENABLED, "no"), "yes") == 0;
 }
 
-static bool has_flag_for_db_0(const launch_t *launch)
+static bool has_db_flag(const launch_t *launch, const char *prefix)
 {
     const char *given[ARGS_VALUES_MAX];
     const size_t count = args_values(&launch->args, "redis-db", given, ARGS_VALUES_MAX);
     bool has_flag = false;
     for (size_t i = 0; i < count; i++)
-        has_flag |= strncmp(given[i], "0=", 2) == 0;
+        has_flag |= strncmp(given[i], prefix, strlen(prefix)) == 0;
     return has_flag;
 }
 
 int launch_translate_settings(launch_t *launch)
 {
-    launch_add(launch, "redis-db", "*=consistent"); /* A --redis-db flag for one database overrides this flag. */
-    if (launch_is_cluster_enabled(launch) && !has_flag_for_db_0(launch))
+    if (!has_db_flag(launch, "*=")) /* A --redis-db flag for one database overrides this flag. */
+        launch_add(launch, "redis-db", "*=consistent");
+    if (launch_is_cluster_enabled(launch) && !has_db_flag(launch, "0="))
         launch_add(launch, "redis-db", "0=consistent,sharded");
     translate_log_level(launch);
     translate_equivalents(launch);

@@ -21,8 +21,9 @@
 
 /* Parses N=MODE[,sharded][,keyspace=NAME][,level=LEVEL]. The buffer `name` receives the name of the keyspace. */
 static bool parse_db(const char *text, cake_redis_db_t *db, char name[CAKE_KEYSPACE_NAME_MAX + 1], bool *is_consistent,
-                     bool *is_sharded)
+                     bool *is_sharded, const char **overridden)
 {
+    unsigned keyspaces = 0, levels = 0;
     char words[CAKE_KEYSPACE_NAME_MAX + 64], *end, *rest;
     unsigned long number = strtoul(text, &end, 10);
     if (end == text || *end != '=' || number >= CAKE_REDIS_DBS_MAX || strlen(end) >= sizeof(words))
@@ -43,6 +44,8 @@ static bool parse_db(const char *text, cake_redis_db_t *db, char name[CAKE_KEYSP
             snprintf(name, CAKE_KEYSPACE_NAME_MAX + 1, "%s", word + 9);
         else if (strncmp(word, "level=", 6) != 0 || cake_consistency_parse(word + 6, &db->level) != 0)
             return false;
+        if ((keyspaces += word[0] == 'k') > 1 || (levels += word[0] == 'l') > 1)
+            *overridden = text;
     }
     return true;
 }
@@ -53,7 +56,7 @@ static int read_db(const args_t *args, const char *text, redis_flags_t *out)
         return fail(args, EXIT_USAGE, "too many --redis-db flags; the maximum is %u", CAKE_REDIS_DBS_MAX);
     cake_redis_db_t *db = &out->dbs[out->db_count];
     bool is_consistent, is_sharded = false;
-    if (!parse_db(text, db, out->keyspaces[out->db_count], &is_consistent, &is_sharded))
+    if (!parse_db(text, db, out->keyspaces[out->db_count], &is_consistent, &is_sharded, &out->overridden_db))
         return fail(args, EXIT_USAGE,
                     "--redis-db must be N=data, N=cache, N=strong or N=consistent[,sharded] with N below %u, "
                     "optionally followed by ,keyspace=NAME and ,level=LEVEL, or it must be *=consistent[,sharded]; "
@@ -97,10 +100,12 @@ static int read_dbs(const args_t *args, redis_flags_t *out)
     const char *wildcard = NULL;
     uint32_t defined = 0;
     for (size_t i = 0; i < count; i++) {
+        if (given[i][0] == '*' && wildcard != NULL && strcmp(given[i] + 1 + (given[i][1] != 0), wildcard) != 0)
+            out->overridden_db = "*=consistent";
         if (strcmp(given[i], "*=consistent,sharded") == 0)
             wildcard = "consistent,sharded";
         else if (strcmp(given[i], "*=consistent") == 0)
-            wildcard = wildcard == NULL ? "consistent" : wildcard; /* `datacake redis` always adds this flag. */
+            wildcard = wildcard == NULL ? "consistent" : wildcard;
         else if (read_db(args, given[i], out) == 0)
             defined |= 1u << out->dbs[out->db_count - 1].number;
         else

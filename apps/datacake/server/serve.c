@@ -441,12 +441,6 @@ void server_log_lines(const log_t *log, cake_log_level_t level, const text_t *li
     }
 }
 
-static bool has_twice(const char *text, const char *part)
-{
-    const char *first = strstr(text, part);
-    return first != NULL && strstr(first + 1, part) != NULL;
-}
-
 static void log_front(const server_t *server)
 {
     server_log_lines(&server->log, CAKE_LOG_INFO, &server->front->notes);
@@ -454,12 +448,9 @@ static void log_front(const server_t *server)
     size_t position = 0;
     for (const flag_t *flag; (flag = args_find_repeated(server->args, &position)) != NULL;)
         log_line(&server->log, CAKE_LOG_WARN, "ignoring a value of --%s, because the flag is given again", flag->name);
-    const char *dbs[ARGS_VALUES_MAX];
-    for (size_t i = args_values(server->args, "redis-db", dbs, ARGS_VALUES_MAX); i-- > 0;) {
-        if (has_twice(dbs[i], ",level=") || has_twice(dbs[i], ",keyspace="))
-            log_line(&server->log, CAKE_LOG_WARN, "using the last value of an option that --redis-db %s repeats",
-                     dbs[i]);
-    }
+    if (server->redis.overridden_db != NULL)
+        log_line(&server->log, CAKE_LOG_WARN, "ignoring a part of --redis-db %s, because that part is given again",
+                 server->redis.overridden_db);
 }
 
 static int serve(server_t *server, const sigset_t *signals)

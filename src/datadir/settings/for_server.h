@@ -23,6 +23,15 @@ typedef enum cake__flag_kind {
     CAKE__FLAG_PREVIOUS_PASSWORD /* The setting is the older one of those passwords, during a rotation. */
 } cake__flag_kind_t;
 
+/* This enum says how a redis.conf spells the value of a flag. */
+typedef enum cake__directive_form {
+    CAKE__DIRECTIVE_OF_PORT, /* The Redis port reads the value, as for CONFIG SET. */
+    CAKE__DIRECTIVE_WORD,
+    CAKE__DIRECTIVE_NUMBER,
+    CAKE__DIRECTIVE_BYTES, /* The directive counts bytes, and the flag counts MiB. */
+    CAKE__DIRECTIVE_WORDS  /* A repetition of the directive adds to its words. */
+} cake__directive_form_t;
+
 /* A flag: `--name value`, or `--name` alone if value is NULL. Tables of flags end with a NULL name.
  * Shells complete a value FILE or DIR. They also complete a list of choices such as "text or json", if the list is at
  * the start of the help text or follows its first colon. A configuration file may repeat a flag only if the help
@@ -36,6 +45,7 @@ typedef struct cake__flag {
     uint64_t least, most; /* The value is a number in this range, unless `most` is 0. */
     cake__flag_kind_t kind;
     const char *redis_names[2]; /* These directives of redis.conf, or names of CONFIG, configure the same thing. */
+    cake__directive_form_t redis_form;
 } cake__flag_t;
 
 /* This table lists every flag of `datacake serve`. */

@@ -47,23 +47,25 @@ const cake__flag_t cake__flags[] = {
      .fallback = "3", .least = 1, .most = CAKE_GROUP_REPLICAS_MAX},
     {"redis-maxmemory", "SIZE",
      "The maximum memory of all consistent databases together, in MiB or with a unit such as 4gb. Default: no limit.",
-     .least = 0, .most = MAX_MEMORY_MAX_MIB, .kind = CAKE__FLAG_DATASET, .redis_names = {"maxmemory"}},
+     .least = 0, .most = MAX_MEMORY_MAX_MIB, .kind = CAKE__FLAG_DATASET, .redis_names = {"maxmemory"},
+     .redis_form = CAKE__DIRECTIVE_BYTES},
     {"redis-maxmemory-policy", "POLICY",
      "noeviction, allkeys-lru, volatile-lru, allkeys-lfu, volatile-lfu, allkeys-random, volatile-random or "
      "volatile-ttl. Selects the keys that are evicted from consistent databases at --redis-maxmemory. With noeviction, "
      "writes fail.",
-     .fallback = "noeviction", .kind = CAKE__FLAG_DATASET, .redis_names = {"maxmemory-policy"}},
+     .fallback = "noeviction", .kind = CAKE__FLAG_DATASET, .redis_names = {"maxmemory-policy"},
+     .redis_form = CAKE__DIRECTIVE_WORD},
     {"redis-strong", "PREFIX",
      "Makes the Redis keys that start with PREFIX strong (linearizable) in every database. Repeatable.",
      .kind = CAKE__FLAG_PREFIXES},
     {"redis-events", "LETTERS",
      "Enables keyspace notifications on the Redis port. The letters are those of notify-keyspace-events in Redis, for "
      "example Egx. Default: no notifications.",
-     .kind = CAKE__FLAG_DATASET, .redis_names = {"notify-keyspace-events"}},
+     .kind = CAKE__FLAG_DATASET, .redis_names = {"notify-keyspace-events"}, .redis_form = CAKE__DIRECTIVE_WORD},
     {"redis-cert", "FILE", "Enables TLS on the Redis port with this certificate, in PEM format. Requires --redis-key."},
     {"redis-key", "FILE", "The private key for --redis-cert, in PEM format."},
     {"redis-max-clients", "N", "The maximum number of concurrent Redis connections.", .fallback = "10000", .least = 1,
-     .most = 1000000, .redis_names = {"maxclients"}},
+     .most = 1000000, .redis_names = {"maxclients"}, .redis_form = CAKE__DIRECTIVE_NUMBER},
     {"redis-io-threads", "N",
      "The number of threads for the sockets and the TLS of Redis clients. They help only if the machine has idle "
      "cores. Default: 0, so the event loop does this work.",
@@ -76,7 +78,7 @@ const cake__flag_t cake__flags[] = {
      "Disconnects a Redis client that has too much unread output. The value is that of client-output-buffer-limit in "
      "Redis: a class, a hard limit, a soft limit and seconds, for one or more classes. Default: \"normal 0 0 0 pubsub "
      "32mb 8mb 60\".",
-     .redis_names = {"client-output-buffer-limit"}},
+     .redis_names = {"client-output-buffer-limit"}, .redis_form = CAKE__DIRECTIVE_WORDS},
     {"redis-script-timeout-ms", "N", "Aborts a Lua script after this time. An aborted script writes nothing.",
      .fallback = "5000", .least = 1, .most = CAKE_REDIS_SCRIPT_TIMEOUT_MAX_MS, .kind = CAKE__FLAG_PORT,
      .redis_names = {"lua-time-limit", "busy-reply-threshold"}},
@@ -138,7 +140,8 @@ const cake__flag_t cake__flags[] = {
      .fallback = "0", .least = 0, .most = 1u << 20, .kind = CAKE__FLAG_OPTION},
     {"max-value-mib", "N",
      "The maximum size of a value, in MiB. Only the strings of consistent databases can exceed 46.", .fallback = "16",
-     .least = 1, .most = CAKE_REDIS_STRING_MAX >> 20, .kind = CAKE__FLAG_OPTION, .redis_names = {"proto-max-bulk-len"}},
+     .least = 1, .most = CAKE_REDIS_STRING_MAX >> 20, .kind = CAKE__FLAG_OPTION, .redis_names = {"proto-max-bulk-len"},
+     .redis_form = CAKE__DIRECTIVE_BYTES},
     {"max-body-mib", "N",
      "The maximum total size of the HTTP bodies that are held in memory at the same time, in MiB. It must allow one "
      "document of --max-value-mib.",

@@ -16,6 +16,7 @@ typedef struct redis_flags {
     unsigned socket_mode;        /* The value 0 lets the umask decide. */
     cake_redis_db_t dbs[CAKE_REDIS_DBS_MAX];
     size_t db_count;
+    const char *overridden_db;  /* This value of --redis-db, or an option in it, is overridden. It may be NULL. */
     uint64_t client_memory_mib; /* The value 0 selects the default. */
     uint64_t script_timeout_ms, max_clients;
     uint64_t io_threads;
