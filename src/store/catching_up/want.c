@@ -7,6 +7,7 @@
 
 #define BACKOFF_MIN_MS  100u
 #define BACKOFF_MAX_MS  5000u
+#define JOINING_MAX_MS  800u /* A node serves no client until it has joined, so it pauses for at most this long. */
 #define BUSY_MS         500u
 #define WAITS_MAX       20u                      /* for a writer that does not say that it has something */
 #define FAILURES_MAX    4u                       /* of a want in a row, which take some three seconds at least */
@@ -26,10 +27,10 @@ static bool is_before(const cake__heap_node_t *a, const cake__heap_node_t *b)
     return due_ns_of(a) < due_ns_of(b);
 }
 
-static uint64_t backoff_ns(uint32_t failures)
+static uint64_t backoff_ns(const cake_store_t *store, uint32_t failures)
 {
     uint64_t delay_ms = (uint64_t)BACKOFF_MIN_MS << cake__min_u64(failures, 8);
-    return cake__min_u64(delay_ms, BACKOFF_MAX_MS) * CAKE_NS_PER_MS;
+    return cake__min_u64(delay_ms, store->is_joined ? BACKOFF_MAX_MS : JOINING_MAX_MS) * CAKE_NS_PER_MS;
 }
 
 /* The timer runs in a turn of its own, once for all wants of this turn. */
@@ -372,7 +373,7 @@ uint32_t cake__want_pulled(cake__held_t *keyspace, cake__want_source_t *source, 
         want->is_urgent &= end != CAKE__PULL_FINISHED;
         want->is_deferred = end == CAKE__PULL_BUSY;
         want->failures = failures = end == CAKE__PULL_FAILED ? want->failures + 1 : 0;
-        postpone(want, end == CAKE__PULL_BUSY ? BUSY_MS * CAKE_NS_PER_MS : backoff_ns(failures));
+        postpone(want, end == CAKE__PULL_BUSY ? BUSY_MS * CAKE_NS_PER_MS : backoff_ns(store, failures));
         if (end == CAKE__PULL_FINISHED && !is_fulfilled(want)) /* Later writes must not delay the acknowledgment. */
             acknowledge_declined(want);
     }
@@ -388,7 +389,7 @@ void cake__want_stored(cake_store_t *store, bool is_refused)
 {
     cake__wants_t *wants = store->wants;
     wants->refusals = is_refused ? wants->refusals + 1 : 0;
-    wants->refused_until_ns = is_refused ? cake__now_ns(store->env) + backoff_ns(wants->refusals) : 0;
+    wants->refused_until_ns = is_refused ? cake__now_ns(store->env) + backoff_ns(store, wants->refusals) : 0;
 }
 
 /* ---- who is next --------------------------------------------------------------------------------------------------*/
@@ -456,7 +457,7 @@ static void start_next(cake_store_t *store, cake__want_source_t *source)
     else if (keyspace->sweeps_ended < keyspace->sweeps_first || comes_from_others(want) || has_better(want))
         postpone(want, BUSY_MS * CAKE_NS_PER_MS);
     else if (cake__pull_start(keyspace, source) != 0)
-        postpone(want, backoff_ns(++want->failures));
+        postpone(want, backoff_ns(keyspace->store, ++want->failures));
 }
 
 void cake__want_tick(void *arg)

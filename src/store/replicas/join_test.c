@@ -690,10 +690,37 @@ static void a_node_stores_its_join_once_the_disk_accepts_that(void **state)
     cluster_close(&cluster);
 }
 
+static int fail_to_fetch(cake_storage_t *storage, cake_slice_t keyspace, const cake_id_t *ids, size_t count,
+                         cake_row_fn fn, void *arg)
+{
+    return CAKE_EIO;
+}
+
+static void a_node_joins_promptly_after_many_failed_sessions(void **state)
+{
+    for (uint64_t failing_s = 8; failing_s < 12; failing_s += 2) {
+        cluster_t cluster = {0};
+        refusing_t disk;
+        cluster_open(&cluster, 1, 1, NULL);
+        assert_int_equal(put_text(&cluster, 1, "k", "v", CAKE_QUORUM), 0);
+        refuse_documents(cluster.members[1].storage, &disk, 0);
+        disk.ops.fetch = fail_to_fetch;
+        cluster_add(&cluster);
+        cluster_start(&cluster, 2);
+        cake__world_run_for(cluster.world, failing_s * SECOND_NS);
+        assert_false(cluster.members[2].store->is_joined);
+        disk.ops.fetch = disk.inner->fetch;
+        cake__world_run_for(cluster.world, 1200 * CAKE_NS_PER_MS);
+        assert_true(cluster.members[2].store->is_joined);
+        cluster_close(&cluster);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_node_stores_its_join_once_the_disk_accepts_that),
+        cmocka_unit_test(a_node_joins_promptly_after_many_failed_sessions),
         cmocka_unit_test(a_node_cut_off_at_birth_acknowledges_no_level_alone),
         cmocka_unit_test(a_node_without_seeds_is_a_cluster_of_one),
         cmocka_unit_test(a_node_without_seeds_is_one_too_when_its_disk_was_full_at_first),
