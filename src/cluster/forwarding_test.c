@@ -126,6 +126,37 @@ static void a_refused_write_waits_for_the_reply_to_a_later_one(void **state)
     voting_close(&voting);
 }
 
+/* The voter has started the first write, but will refuse it, because the clocks have passed its limit. */
+static void a_write_does_not_follow_one_that_has_passed_its_limit(void **state)
+{
+    voting_t voting = {0};
+    holding_t holding = {.arrivals = 2};
+    int first, second;
+    open_with_voters(&voting, "1");
+    cake__forward_handle(store_at(&voting, 1), CAKE__FORWARD_WRITE, hold_second_and_third, &holding);
+    start_put(&voting, "key", "first", &first);
+    pass_ms(&voting, 100);
+    cake__world_jump_clock(voting.cluster.world, 5000);
+    start_put(&voting, "key", "second", &second);
+    pass_ms(&voting, 100);
+    assert_int_equal(holding.arrivals, 3);
+    assert_int_equal(cake__store_run(store_at(&voting, 1), refuse_held, holding.held[1]), 0);
+    pass_ms(&voting, 500);
+    assert_true(first == 0 && second == 0);
+    assert_text(&voting.cluster, 1, "key", "second");
+    voting_close(&voting);
+}
+
+/* A client would otherwise learn that the voter is misconfigured. */
+static void a_voter_that_has_closed_a_part_counts_as_stopping(void **state)
+{
+    voting_t voting = {0};
+    open_with_voters(&voting, "1");
+    cake__forward_handle(store_at(&voting, 1), CAKE__FORWARD_WRITE, NULL, NULL);
+    assert_int_equal(put_text(&voting.cluster, ORIGIN, "key", "value", CAKE_NONE), CAKE_ECLOSED);
+    voting_close(&voting);
+}
+
 /* The first write is on its way to node 1 while the origin becomes the second voter. */
 static void a_local_write_waits_for_a_forwarded_write_to_its_key(void **state)
 {
@@ -331,6 +362,8 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_refused_write_never_replaces_a_later_one),
         cmocka_unit_test(a_refused_write_waits_for_the_reply_to_a_later_one),
+        cmocka_unit_test(a_write_does_not_follow_one_that_has_passed_its_limit),
+        cmocka_unit_test(a_voter_that_has_closed_a_part_counts_as_stopping),
         cmocka_unit_test(a_local_write_waits_for_a_forwarded_write_to_its_key),
         cmocka_unit_test(a_forwarded_write_waits_for_the_disk_of_a_former_replica),
         cmocka_unit_test(a_write_passes_an_earlier_one_whose_voter_has_failed),

@@ -5,6 +5,7 @@
 #include "cluster/for_server.h"
 #include "cluster/operations/for_server.h"
 #include "cluster/sharded_test.h"
+#include "group/cluster_test.h"
 
 #define VERIFY_REGISTERS ((cake_cluster_action_t)0) /* That operation has a function of its own. */
 
@@ -145,6 +146,23 @@ static void a_preparing_node_acknowledges_nothing(void **state)
     voting_close(&voting);
 }
 
+static void a_preparing_node_acknowledges_no_command_of_a_group(void **state)
+{
+    test_cluster_t test = {0};
+    test_open(&test, 3);
+    add_until(&test, 1, 1);
+    crash_node(&test, 2);
+    crash_node(&test, 3);
+    test.voting.cluster.members[2].is_preparing = true;
+    restart_node(&test, 2);
+    wait_ms(&test, 10000);
+    assert_true(add(&test, 1) < 0);
+    assert_int_equal(cake__cluster_admit_peers(test.voting.cluster.members[2].node), 0);
+    wait_ms(&test, 5000);
+    assert_true(add(&test, 1) > 1);
+    test_close(&test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -153,6 +171,7 @@ int main(void)
         cmocka_unit_test(an_older_node_prevents_a_pause),
         cmocka_unit_test(a_verification_repairs_a_voter_that_has_missed_changes),
         cmocka_unit_test(a_preparing_node_acknowledges_nothing),
+        cmocka_unit_test(a_preparing_node_acknowledges_no_command_of_a_group),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);
