@@ -147,6 +147,34 @@ static void a_write_does_not_follow_one_that_has_passed_its_limit(void **state)
     voting_close(&voting);
 }
 
+/* The voter's clock leaves the first write less room than its timestamps need. One of the offsets hits that limit. */
+static void a_write_that_is_close_to_its_limit_is_not_overtaken(void **state)
+{
+    for (uint64_t offset_ms = 2000; offset_ms <= 2003; offset_ms++) {
+        voting_t voting = {0};
+        holding_t holding = {.arrivals = 1};
+        int errs[2];
+        open_with_voters(&voting, "1");
+        cake__forward_handle(store_at(&voting, 1), CAKE__FORWARD_WRITE, hold_second_and_third, &holding);
+        cake_node_t *origin = voting.cluster.members[ORIGIN].node;
+        const uint64_t ahead_ms = cake__world_wall_ms(voting.cluster.world) + 1000;
+        const cake_hlc_t of_voter = cake_hlc_from_parts(ahead_ms + offset_ms, 0);
+        assert_int_equal(cake_node_observe(origin, cake_hlc_from_parts(ahead_ms, 100)), 0);
+        assert_int_equal(cake_node_observe(voting.cluster.members[1].node, of_voter), 0);
+        start_put(&voting, "key", "first", &errs[0]);
+        pass_ms(&voting, 50);
+        assert_int_equal(cake_node_observe(origin, of_voter), 0);
+        start_put(&voting, "key", "second", &errs[1]);
+        pass_ms(&voting, 50);
+        for (int i = 0; i < 2; i++)
+            assert_int_equal(cake__store_run(store_at(&voting, 1), serve_held, holding.held[i]), 0);
+        pass_ms(&voting, 500);
+        assert_true(errs[0] == 0 && errs[1] == 0);
+        assert_text(&voting.cluster, 1, "key", "second");
+        voting_close(&voting);
+    }
+}
+
 /* A client would otherwise learn that the voter is misconfigured. */
 static void a_voter_that_has_closed_a_part_counts_as_stopping(void **state)
 {
@@ -363,6 +391,7 @@ int main(void)
         cmocka_unit_test(a_refused_write_never_replaces_a_later_one),
         cmocka_unit_test(a_refused_write_waits_for_the_reply_to_a_later_one),
         cmocka_unit_test(a_write_does_not_follow_one_that_has_passed_its_limit),
+        cmocka_unit_test(a_write_that_is_close_to_its_limit_is_not_overtaken),
         cmocka_unit_test(a_voter_that_has_closed_a_part_counts_as_stopping),
         cmocka_unit_test(a_local_write_waits_for_a_forwarded_write_to_its_key),
         cmocka_unit_test(a_forwarded_write_waits_for_the_disk_of_a_former_replica),

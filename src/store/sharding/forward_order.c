@@ -53,7 +53,7 @@ static bool starts_late(const request_t *request)
 /* A voter refuses a write whose limit its clock has reached, even after it has started that write. */
 static bool may_run(const request_t *request)
 {
-    return request->is_sent && clock_now(request->shard->store) < request->stamp_limit;
+    return request->is_sent && !is_near_limit(request->shard->store, request->stamp_limit);
 }
 
 /* This node starts its own writes immediately, so they need no common message. */

@@ -86,6 +86,13 @@ static inline cake_hlc_t clock_now(const cake_store_t *store)
     return cake__max_u64(cake_hlc_from_parts(cake__wall_ms(store->env), 0), cake_clock_last(&store->node->clock));
 }
 
+/* A write needs room for its timestamps below its limit. A voter that started a write without that room would refuse it
+ * only when it stages the write, and later writes could have followed by then. */
+static inline bool is_near_limit(const cake_store_t *store, cake_hlc_t limit)
+{
+    return clock_now(store) + cake_hlc_from_parts(1, 0) >= limit;
+}
+
 static inline bool is_unwell(const cake__peer_t *peer)
 {
     return peer->sharding.failed_ns > peer->heard_ns || peer->status == CAKE_SUSPECT || !peer->has_store;

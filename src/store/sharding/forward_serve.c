@@ -94,10 +94,10 @@ void cake__forwarded_refuse(cake__forwarded_t *request, int err)
  * a timestamp, unless its own clock is so far ahead that it must not spread. */
 static bool is_past_limit(cake_store_t *store, cake_hlc_t limit)
 {
-    const cake_hlc_t now = clock_now(store);
-    if (now >= limit && !cake__stamps_outrun(store, now, limit, cake__now_ns(store->env)))
+    const bool is_past = is_near_limit(store, limit);
+    if (is_past && !cake__stamps_outrun(store, clock_now(store), limit, cake__now_ns(store->env)))
         (void)cake_node_now(store->node);
-    return now >= limit;
+    return is_past;
 }
 
 static int check_request(cake_store_t *store, unsigned kind, const cake__forwarded_t *request)
