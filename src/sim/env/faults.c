@@ -30,11 +30,6 @@ void cake__host_record_fault(cake__host_t *host, cake__fault_class_t fault)
     cake__sim_record_fault(host, host, fault, host->world->now_ns);
 }
 
-void cake__host_inherit_faults(cake__host_t *host, const cake__host_t *former)
-{
-    memcpy(host->fault_ends_ns, former->fault_ends_ns, sizeof host->fault_ends_ns);
-}
-
 bool cake__sim_strikes(cake__host_t *from, const cake__host_t *to, cake__draw_t draw, double rate,
                        cake__fault_class_t fault)
 {
@@ -63,6 +58,15 @@ bool cake__host_has_had_fault(const cake__host_t *host, cake__fault_class_t faul
 {
     CAKE_ASSERT(!is_of_links(fault));
     return host->fault_ends_ns[fault] > since_ns || is_lasting(host, fault);
+}
+
+void cake__host_inherit_faults(cake__host_t *host, const cake__host_t *former)
+{
+    memcpy(host->fault_ends_ns, former->fault_ends_ns, sizeof host->fault_ends_ns);
+    for (cake__fault_class_t fault = 0; !is_of_links(fault); fault++) {
+        if (is_lasting(former, fault))
+            cake__host_record_fault(host, fault);
+    }
 }
 
 static bool has_direction_had_fault(const cake__host_t *from, const cake__host_t *to, cake__fault_class_t fault,

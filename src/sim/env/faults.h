@@ -24,7 +24,7 @@ typedef enum cake__fault_class {
 
 /* Records a fault that happens now, or that ends now. */
 void cake__host_record_fault(cake__host_t *host, cake__fault_class_t fault);
-/* Copies the record of past faults, except those of links, to a new host. */
+/* Copies the record of faults, except those of links, to a new host. Faults that still last end now. */
 void cake__host_inherit_faults(cake__host_t *host, const cake__host_t *former);
 
 /* The next three functions return whether a fault of this class still lasts, or has happened or ended at since_ns or
