@@ -8,7 +8,7 @@ import subprocess
 import sys
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
-from processes import DATACAKE, ENVIRONMENT, PATIENCE_S, Cluster, main, wait_for
+from processes import DATACAKE, ENVIRONMENT, PATIENCE_S, Cluster, main, run, wait_for
 from support.cluster import wait_for_all
 from support.consistent import REDIS
 from support.redis_client import Client, connect
@@ -136,7 +136,7 @@ def test_a_repeated_restore_does_not_accept_an_incomplete_collection(cluster: Cl
     repeated = node.run("restore", backup, "--db=0")  # This command has another TMPDIR.
     assert repeated.status == 5 and "possibly incomplete: jobs" in repeated.err
     assert client("DEL", "jobs") == 1 and node.run("restore", backup, "--db=0").status == 0
-    assert client("LLEN", "jobs") == 20001 and client("KEYS", "*") == [b"jobs"]
+    assert client("LLEN", "jobs") == 20001 and node.ask("GET", "/registers/datacake-restore").body == b""
 
 
 def test_a_keyspace_records_the_collections_of_a_failed_restore(cluster: Cluster) -> None:
@@ -152,21 +152,24 @@ def test_a_keyspace_records_the_collections_of_a_failed_restore(cluster: Cluster
     assert node.ask("PUT", "/maps/shop/a/0", b"fragment").status == 200
     repeated = node.run(*restore)
     assert repeated.status == 5 and "an interrupted restore may have left 1 key incomplete" in repeated.err
-    assert node.ask("DELETE", "/maps/shop/datacake-restore:incomplete").status == 200
+    succeed(node.run(*repeated.err.split("run: datacake ")[1].split()))
     assert "kept 1 key" in succeed(node.run(*restore, "--match", "a"))
 
 
 def test_a_user_without_rights_for_the_journal_can_restore(cluster: Cluster) -> None:
-    node, backup = start(cluster, *REDIS, "--redis-db", "0=data"), cluster.dir / "backup"
-    client = Client(node)
-    assert client("SADD", "app:cart", "saved") == 1
+    node, backup, users = start(cluster, *REDIS, "--redis-db", "0=data"), cluster.dir / "backup", cluster.dir / "users"
+    assert Client(node)("SADD", "cart", "saved") == 1
     succeed(node.run("backup", backup))
-    assert client("DEL", "app:cart") == 1
-    assert client("ACL", "SETUSER", "app", "on", ">secret", "~app:*", "+@all") == b"OK"
-    (cluster.dir / "password").write_text("secret")
-    result = node.run("restore", backup, "--db=0", "--redis-user=app", "--redis-password", cluster.dir / "password")
-    assert result.status == 0 and "may not read the key datacake-restore:incomplete" in result.err, result.err
-    assert client("KEYS", "*") == [b"app:cart"]
+    assert Client(node)("DEL", "cart") == 1
+    logins = []
+    for port, rights in ("http", ["read"]), ("redis", ["read", "write"]):
+        (cluster.dir / port).write_text(succeed(run("user", users, port, *rights)))
+        logins += [f"--{port}-user={port}", f"--{port}-password={cluster.dir / port}"]
+    node.stop()
+    node.flags = (*node.flags, "--users", str(users))
+    node.start()
+    result = node.run("restore", backup, "--db=0", *logins)
+    assert "restored 1 key" in succeed(result) and "may not use the registers of keyspace" in result.err
 
 
 if __name__ == "__main__":

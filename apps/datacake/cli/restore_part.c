@@ -76,14 +76,14 @@ static int write_batch(restore_t *restore)
     if (restore->progress != NULL)
         return destination->ops->write(destination);
     job_allow_interruption(false);
-    int status = journal_begin_batch(&restore->journal);
+    int status = journal_record(&restore->journal, true);
     if (status == 0 && (status = destination->ops->write(destination)) != 0) {
         for (size_t i = 0; i < destination->batch.count; i++) {
             if (journal_concerns(destination, i))
                 print_key(stderr, "possibly incomplete:", &destination->batch, i);
         }
     }
-    status = status != 0 ? status : journal_end_batch(&restore->journal);
+    status = status != 0 ? status : journal_record(&restore->journal, false);
     job_allow_interruption(true);
     return status;
 }
@@ -137,7 +137,9 @@ static int finish_batch(restore_t *restore)
         if (!restore->is_writing && (!exists || destination->replaces) &&
             (shows_all || count_writes(restore) < SHOWN_MAX))
             print_key(stdout, exists ? "replace" : "create", batch, i);
-        if (!restore->is_writing && exists && !destination->replaces && journal_has(&restore->journal, i)) {
+        bool is_unfinished = false;
+        if (!restore->is_writing && (status = journal_find(&restore->journal, i, &is_unfinished)) == 0 &&
+            is_unfinished) {
             print_key(stderr, "possibly incomplete:", batch, i);
             restore->unfinished++;
         }
@@ -270,8 +272,9 @@ static int restore_keys(restore_t *restore, const cake__backup_info_t *info)
     if (restore->unfinished > 0)
         return fail(args, EXIT_OTHER,
                     "an interrupted restore may have left %s incomplete, so nothing was changed; delete those keys and "
-                    "run the command again; to keep them as they are, delete the hash " JOURNAL_KEY,
-                    phrase_count((int64_t)restore->unfinished, "key").text);
+                    "run the command again; to keep them as they are, run: datacake register del " JOURNAL_KEYSPACE
+                    " %s",
+                    phrase_count((int64_t)restore->unfinished, "key").text, restore->journal.key);
     if ((status = print_plan(restore, info)) != 0 || args_has(args, "dry-run"))
         return status;
     if (restore->destination->merges && !restore->destination->replaces && restore->next_point[0] == 0)
@@ -304,12 +307,13 @@ static int restore_in_child(const draft_job_t *job, cake__backup_info_t *info)
     else if (status == 0)
         status = destination_open_keyspace(job->args, restore.target, contents->kind == PART_REGISTERS,
                                            &restore.destination);
-    status = status != 0 ? status : journal_open(&restore.journal, restore.destination);
     if (status == 0) {
+        char title[TITLE_MAX];
+        journal_init(&restore.journal, restore.destination, describe(contents, restore.target, title));
         restore.destination->replaces = args_has(job->args, "replace");
         status = restore_keys(&restore, info);
     }
-    json_decref(restore.journal.earlier);
+    journal_close(&restore.journal);
     destination_close(restore.destination);
     contents_close(contents);
     fflush(stdout);

@@ -14,7 +14,6 @@
 #include <datacake/rdb.h>
 
 #define BATCH_KEYS_MAX 2000u
-#define JOURNAL_KEY    "datacake-restore:incomplete" /* cli/restore_journal.h describes this hash. */
 
 typedef struct batch_key {
     size_t name_at, name_len;
@@ -62,10 +61,6 @@ typedef struct destination_ops {
     /* Writes the keys of the probed batch that do not exist, or all keys if `replaces` is true. */
     int (*write)(destination_t *destination);
     void (*close)(destination_t *destination);
-    /* Only a destination that merges needs the next two functions. The first one passes each field of the journal to
-     * destination_add_field, or sets *is_denied. The second one sets a field, or deletes it if `value` is NULL. */
-    int (*read_journal)(destination_t *destination, json_t *fields, bool *is_denied);
-    int (*write_journal)(destination_t *destination, const char *field, const char *value);
 } destination_ops_t;
 
 struct destination {
@@ -79,17 +74,6 @@ struct destination {
     key_batch_t batch;
     uint64_t overtaken; /* Clients have created this many keys between the probe and the write, and have kept them. */
 };
-
-static inline int destination_add_field(const destination_t *destination, json_t *fields, cake_slice_t name,
-                                        cake_slice_t value)
-{
-    if (json_object_setn_new(fields, name.data, name.len, json_loadb(value.data, value.len, 0, NULL)) == 0)
-        return 0;
-    return fail(destination->args, EXIT_OTHER,
-                "cannot read the hash " JOURNAL_KEY
-                ", which lists the keys of an interrupted restore; delete that hash, "
-                "and restore the keys that may be incomplete with --replace");
-}
 
 /* The caller passes *out to destination_close in any case. */
 int destination_open_database(const args_t *args, unsigned db, destination_t **out);

@@ -299,47 +299,6 @@ static int write_lines(destination_t *destination)
     return status;
 }
 
-/* ---- The journal ------------------------------------------------------------------------------------------------- */
-
-static int read_journal(destination_t *destination, json_t *fields, bool *is_denied)
-{
-    keyspace_t *keyspace = (keyspace_t *)destination;
-    response_t response = {0};
-    begin_path(keyspace, LINE_FIELD);
-    text_add(&keyspace->path, "/" JOURNAL_KEY "?values=1&consistency=quorum");
-    const int err = keyspace->path.failed
-                        ? CAKE_ENOMEM
-                        : client_request(keyspace->client, "GET", keyspace->path.data, NULL, 0, NULL, NULL, &response);
-    *is_denied = err == 0 && response.status == 403;
-    const bool is_read = err == 0 && response.status == 200;
-    int status = is_read || *is_denied ? 0 : client_fail(destination->args, keyspace->client, err, &response);
-    for (size_t at = 0, len; is_read && status == 0 && at < response.body.len; at += len + 1) {
-        line_t line = {0};
-        len = strcspn(response.body.data + at, "\n");
-        const bool is_valid = line_parse(&line, response.body.data + at, len, SIZE_MAX) == 0;
-        status = destination_add_field(destination, fields, line.key, is_valid ? line.value : cake_slice_str(""));
-        line_free(&line);
-    }
-    response_free(&response);
-    return status;
-}
-
-static int write_journal(destination_t *destination, const char *field, const char *value)
-{
-    keyspace_t *keyspace = (keyspace_t *)destination;
-    response_t response;
-    begin_path(keyspace, LINE_FIELD);
-    text_add(&keyspace->path, "/" JOURNAL_KEY "/");
-    percent_encode(&keyspace->path, field, strlen(field));
-    text_clear(&keyspace->body);
-    text_add(&keyspace->body, value != NULL ? value : "");
-    const int status = request(keyspace, value != NULL ? "PUT" : "DELETE", &keyspace->body, &response);
-    response_free(&response);
-    return status;
-}
-
-/* ---- Opening and closing ----------------------------------------------------------------------------------------- */
-
 static void close_keyspace(destination_t *destination)
 {
     keyspace_t *keyspace = (keyspace_t *)destination;
@@ -351,8 +310,7 @@ static void close_keyspace(destination_t *destination)
 
 int destination_open_keyspace(const args_t *args, const char *name, bool has_registers, destination_t **out)
 {
-    static const destination_ops_t lines = {true,        add_element,    probe_batch,  check_lines,
-                                            write_lines, close_keyspace, read_journal, write_journal};
+    static const destination_ops_t lines = {true, add_element, probe_batch, check_lines, write_lines, close_keyspace};
     static const destination_ops_t registers = {true, add_element, probe_batch, NULL, write_registers, close_keyspace};
     keyspace_t *keyspace = calloc(1, sizeof *keyspace);
     if (keyspace == NULL)

@@ -13,7 +13,6 @@
 #define ATOMIC_ELEMENTS 30000u /* A transaction in the modes data and cache can write this many elements of any type. */
 #define FENCE_WAIT_MS   60000u
 #define FENCE_POLL_NS   50000000
-#define ZERO_TIMESTAMP  "1970-01-01T00:00:00.000Z+0000"
 
 typedef struct {
     destination_t base;
@@ -200,41 +199,6 @@ static int write_batch(destination_t *destination)
     return status;
 }
 
-static int read_journal(destination_t *destination, json_t *fields, bool *is_denied)
-{
-    database_t *database = (database_t *)destination;
-    target_t *target = database->loader.target;
-    redis_link_t *link = &target->link;
-    bool is_old_node = false;
-    if (!target_catch_up(target, database->db, &is_old_node) || !target_select(target, database->db))
-        return report(database, CAKE_ECANCELED);
-    link_queue(link, WORDS(WORD("HGETALL"), WORD(JOURNAL_KEY)));
-    if (!link_next(link))
-        return report(database, CAKE_ECANCELED);
-    *is_denied = reply_has_code(link->reply, "NOPERM");
-    if (link->reply->type == REDIS_REPLY_ERROR)
-        return *is_denied || link_refused(link, link->reply) ? 0 : report(database, CAKE_ECANCELED);
-    int status = 0;
-    for (size_t i = 0; status == 0 && i + 1 < link->reply->elements; i += 2)
-        status = destination_add_field(destination, fields, reply_bytes(reply_at(link->reply, i)),
-                                       reply_bytes(reply_at(link->reply, i + 1)));
-    return status;
-}
-
-/* The timestamp 0 ends the backdating of the latest batch. */
-static int write_journal(destination_t *destination, const char *field, const char *value)
-{
-    database_t *database = (database_t *)destination;
-    target_t *target = database->loader.target;
-    const bool is_written =
-        (!database->loader.is_backdated ||
-         target_write(target, database->db, WORDS(WORD("CLIENT"), WORD("BACKDATE"), WORD(ZERO_TIMESTAMP)))) &&
-        (value != NULL
-             ? target_write(target, database->db, WORDS(WORD("HSET"), WORD(JOURNAL_KEY), WORD(field), WORD(value)))
-             : target_write(target, database->db, WORDS(WORD("HDEL"), WORD(JOURNAL_KEY), WORD(field))));
-    return is_written && target_drain(target) ? 0 : report(database, CAKE_ECANCELED);
-}
-
 int destination_await_fence(destination_t *destination, uint64_t fence)
 {
     database_t *database = (database_t *)destination;
@@ -264,8 +228,7 @@ static void close_database(destination_t *destination)
 
 int destination_open_database(const args_t *args, unsigned db, destination_t **out)
 {
-    static const destination_ops_t ops = {false,       add_element,    probe_batch,  check_batch,
-                                          write_batch, close_database, read_journal, write_journal};
+    static const destination_ops_t ops = {false, add_element, probe_batch, check_batch, write_batch, close_database};
     database_t *database = calloc(1, sizeof *database);
     if (database == NULL)
         return fail(args, EXIT_OTHER, "out of memory");
