@@ -309,6 +309,7 @@ static int start_store(cake_node_t *node, void *arg)
     cake__clearings_start(store);
     cake__wipes_start(store);
     cake__leases_start(store);
+    cake__repairs_start(store);
     return 0;
 }
 
@@ -597,7 +598,7 @@ int cake_store_open(cake_node_t *node, cake_storage_t *storage, const cake_store
     err = load_store(store);
     if (err == 0) {
         cake__repairs_listen(store, true);
-        if ((err = cake_node_add_extension(node, &extension, store)) != 0)
+        if ((err = cake__repairs_load(store)) != 0 || (err = cake_node_add_extension(node, &extension, store)) != 0)
             cake__repairs_listen(store, false);
     }
     if (err != 0) {

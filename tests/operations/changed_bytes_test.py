@@ -55,6 +55,22 @@ def repair_changed_value(cluster, storage):
     assert first.get("bank", "account", "?consistency=none").body == VALUE
 
 
+def test_doctor_reports_damage_and_its_loss_after_a_restart(cluster):
+    node, = cluster.of(1)
+    assert node.put("bank", "account", VALUE).status == 200
+    change_value(node)
+    node.start()
+    assert node.get("bank", "account").code == "storage_damaged"
+    wait_for("the log entry", lambda: "no replica has sent an intact copy" in (node.dir / "log").read_text())
+    node.stop()
+    node.start()
+    assert has_finding(node) and node.run("verify").status == 5
+    node.stop()
+    node.start()
+    doctor = node.run("doctor")
+    assert doctor.status == 9 and b"removed 1 damaged document from node 1" in doctor.out, doctor.out
+
+
 def read_or_fail(node, expected):
     """Starts the node, and returns whether it has served all values. A reply must be right or an error."""
     def read(path):

@@ -178,7 +178,7 @@ static int judge_damage(const args_t *args, const json_t *verified)
     if (unrepaired > 0)
         return fail(args, EXIT_OTHER,
                     "%s could not be repaired; start any replica that is down and run the command again, or restore "
-                    "the listed keys from a backup",
+                    "the listed keys from a backup; a document without an intact copy on any replica has been removed",
                     phrase_count(unrepaired, "damaged document").text);
     if (number_of(verified, "not_compared") > 0)
         return fail(

@@ -5,11 +5,10 @@
 #include "store/documents/stamps.h"
 #include "store/replicas/peers.h"
 #include "store/replicas/ready.h"
+#include "store/verifying/repairs.h"
 
 /* After its start, a node waits at most this long until the stores of all live members count it. */
 #define GREETING_MS 5000u
-
-#define LOSS_SHOWN_MS (UINT64_C(24) * 3600 * 1000)
 
 #define STORE_FOR_EACH_PEER(peer, store)                                                                               \
     for (const cake__peer_t *peer = next_peer(store, &(store)->peers->all); (peer) != NULL;                            \
@@ -118,7 +117,7 @@ static void check_writes(cake__assessment_t *assessment, const cake_readiness_t 
 bool cake__health_shows_loss(const cake_node_t *node, uint64_t loss_ms)
 {
     const uint64_t now_ms = cake__wall_ms(node->env);
-    return loss_ms != 0 && now_ms - cake__min_u64(now_ms, loss_ms) < LOSS_SHOWN_MS;
+    return loss_ms != 0 && now_ms - cake__min_u64(now_ms, loss_ms) < CAKE__LOSS_SHOWN_MS;
 }
 
 static void check_loss(cake__assessment_t *assessment)
@@ -131,6 +130,14 @@ static void check_loss(cake__assessment_t *assessment)
             "their data at the same time within the last 24 hours.\n"
             "Write the missing documents again, or restore a backup. Nothing is missing if those nodes "
             "have only changed their data centers.");
+    const cake__repairs_t *repairs = assessment->parts.store->repairs;
+    if (cake__health_shows_loss(assessment->node, repairs->loss_ms))
+        cake__assessment_report(
+            assessment, (cake__problem_t){"documents_lost", CAKE_SEVERITY_WARNING},
+            "A verification has removed %llu damaged document%s from node %u, because no replica had an intact copy.\n"
+            "Restore the keys that datacake verify has listed from a backup. This finding ends a day after the "
+            "removal.",
+            (unsigned long long)repairs->lost_count, repairs->lost_count == 1 ? "" : "s", assessment->node->id);
 }
 
 static bool has_met_live_members(const cake__assessment_t *assessment)

@@ -1,10 +1,12 @@
 /* repairs.c implements repairs.h. A round counts as a call of the application, so the store outlives it. */
 #include "store/verifying/repairs.h"
 
+#include "store/documents/lane.h"
 #include "store/for_server.h"
 #include "store/verifying/verify.h"
 
-#define RETRY_MS 2000u
+#define RETRY_MS    2000u
+#define DAMAGE_META "damage"
 
 typedef struct cake__damaged_row {
     cake_id_t id;
@@ -65,6 +67,56 @@ static void run_round(void *arg)
 
 /* ---- On the loop ------------------------------------------------------------------------------------------------- */
 
+static void store_state(cake_store_t *store);
+
+/* After an error, the next round or the next loss tries again. */
+static void on_stored(cake__task_t *task, int err)
+{
+    cake__repairs_t *repairs = CAKE_CONTAINER_OF(task, cake__repairs_t, task);
+    repairs->is_storing = false;
+    if (err != 0)
+        cake__buf_clear(&repairs->stored);
+    else
+        store_state(repairs->listener.arg);
+}
+
+static void store_state(cake_store_t *store)
+{
+    cake__repairs_t *repairs = store->repairs;
+    cake__buf_t state = {.alloc = store->alloc};
+    if (repairs->is_storing || cake__store_is_stopping(store))
+        return;
+    cake__put_u64(&state, repairs->loss_ms);
+    cake__put_varint(&state, repairs->lost_count);
+    cake__lock_take(&repairs->lock);
+    for (size_t i = 0; i < repairs->count; i++) {
+        cake__put_string(&state, cake__slice_str(repairs->rows[i]->keyspace));
+        cake__put_bytes(&state, &repairs->rows[i]->id, sizeof(cake_id_t));
+    }
+    cake__lock_give(&repairs->lock);
+    if (state.err != 0 || cake__slice_equal(cake__buf_slice(&state), cake__buf_slice(&repairs->stored))) {
+        cake__buf_free(&state);
+        return;
+    }
+    cake__buf_free(&repairs->stored);
+    repairs->stored = state;
+    repairs->is_storing = true;
+    repairs->meta = (cake_meta_write_t){cake__slice_str(DAMAGE_META), cake__buf_slice(&state)};
+    repairs->task = (cake__task_t){.finish = on_stored, .metas = &repairs->meta, .meta_count = 1};
+    cake__lane_submit(&store->lanes->all[0], &repairs->task);
+}
+
+int cake__repairs_note_loss(void *arg)
+{
+    cake_store_t *store = arg;
+    cake__repairs_t *repairs = store->repairs;
+    const uint64_t now_ms = cake__wall_ms(store->env);
+    repairs->lost_count = now_ms < repairs->loss_ms + CAKE__LOSS_SHOWN_MS ? repairs->lost_count + 1 : 1;
+    repairs->loss_ms = now_ms;
+    store_state(store);
+    return 0;
+}
+
 static void end_round(void *arg)
 {
     cake_store_t *store = arg;
@@ -75,6 +127,7 @@ static void end_round(void *arg)
     repairs->is_active = has_rows;
     cake__lock_give(&repairs->lock);
     repairs->lane = NULL;
+    store_state(store);
     if (has_rows && !cake__store_is_stopping(store))
         cake__timer_arm_ms(store->env, &repairs->timer, has_new_row ? 0 : RETRY_MS);
     cake__store_leave(store);
@@ -185,8 +238,53 @@ uint64_t cake__store_damaged_documents(cake_store_t *store)
     return count;
 }
 
+/* ---- Opening and closing ----------------------------------------------------------------------------------------- */
+
+static int copy_meta(void *out, cake_slice_t name, cake_slice_t value)
+{
+    if (cake__slice_equal(name, cake__slice_str(DAMAGE_META)))
+        cake__put_bytes(out, value.data, value.len);
+    return ((cake__buf_t *)out)->err;
+}
+
+static int ignore_row(void *arg, const cake_row_t *row)
+{
+    return 0;
+}
+
+/* A row that is still damaged enters the list through the listener. No round begins before cake__repairs_start. */
+int cake__repairs_load(cake_store_t *store)
+{
+    cake__repairs_t *repairs = store->repairs;
+    cake_storage_t *storage = store->storage;
+    repairs->is_active = true;
+    int err = storage->ops->metas(storage, 0, cake__slice_str(DAMAGE_META), copy_meta, &repairs->stored);
+    if (err != 0 || repairs->stored.len == 0)
+        return err;
+    cake__reader_t reader = cake__reader(repairs->stored.data, repairs->stored.len);
+    repairs->loss_ms = cake__get_u64(&reader);
+    repairs->lost_count = cake__get_varint(&reader);
+    while ((err == 0 || err == CAKE_ECORRUPT) && reader.err == 0 && cake__reader_left(&reader) > 0) {
+        const cake_slice_t keyspace = cake__get_string(&reader, CAKE_KEYSPACE_NAME_MAX);
+        const cake_id_t *id = (const cake_id_t *)cake__get_bytes(&reader, sizeof *id);
+        err = reader.err == 0 ? storage->ops->fetch(storage, keyspace, id, 1, ignore_row, NULL) : 0;
+    }
+    return err == CAKE_ECORRUPT ? 0 : err;
+}
+
+void cake__repairs_start(cake_store_t *store)
+{
+    cake__repairs_t *repairs = store->repairs;
+    cake__lock_take(&repairs->lock);
+    const bool has_rows = repairs->is_active = repairs->count > 0;
+    cake__lock_give(&repairs->lock);
+    if (has_rows)
+        cake__timer_arm_ms(store->env, &repairs->timer, RETRY_MS);
+}
+
 void cake__repairs_init(cake_store_t *store)
 {
+    store->repairs->stored.alloc = store->alloc;
     cake__lock_init(&store->repairs->lock);
     store->repairs->listener = (cake__damage_listener_t){on_damage, store};
     store->repairs->timer = CAKE_TIMER_INIT(on_timer, store);
@@ -202,5 +300,6 @@ void cake__repairs_free(cake_store_t *store)
 {
     while (store->repairs->count > 0)
         cake__free(store->alloc, store->repairs->rows[--store->repairs->count]);
+    cake__buf_free(&store->repairs->stored);
     cake__lock_destroy(&store->repairs->lock);
 }

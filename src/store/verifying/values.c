@@ -70,23 +70,38 @@ static void report_difference(cake__verifying_t *verifying, uint16_t node_id, co
                       has_key ? row.value.key : cake__slice(NULL, 0), false);
 }
 
+/* Compares the rows from *next on, and advances *next. The peer's reply ends early if its values are large. */
+static int compare_some(cake__verifying_t *verifying, const cake__digests_t *own, const cake_record_t *rows,
+                        uint16_t node_id, size_t *next)
+{
+    cake__compare_answer_t answer;
+    cake__buf_t request = {.alloc = verifying->store->alloc};
+    const size_t first = *next;
+    cake__compare_put_head(&request, verifying->keyspace->name, CAKE__COMPARE_VALUES, 0);
+    cake__put_bytes(&request, own->ids + first, (own->count - first) * sizeof own->ids[0]);
+    const int err = cake__compare_ask(verifying->store, node_id, &request, &answer);
+    for (; err == 0 && *next < own->count && cake__reader_left(&answer.reader) >= sizeof own->digests[0]; ++*next) {
+        const uint64_t version = cake__get_u64(&answer.reader);
+        const uint64_t value = cake__get_u64(&answer.reader);
+        if (version != 0 && version == own->digests[*next].version && value != own->digests[*next].value)
+            report_difference(verifying, node_id, &rows[*next]);
+    }
+    cake__compare_end(&answer);
+    cake__buf_free(&request);
+    return err == 0 && *next == first ? CAKE_EINTERNAL : err;
+}
+
 /* Returns CAKE_EPARSE if the peer runs version 0.5.0 or older, and CAKE_ENOTFOUND if it lacks the keyspace. */
 static int compare_with_peer(cake__verifying_t *verifying, const cake__digests_t *own, const cake_record_t *rows,
                              uint16_t node_id)
 {
-    cake__compare_answer_t answer;
-    cake__buf_t request = {.alloc = verifying->store->alloc};
-    cake__compare_put_head(&request, verifying->keyspace->name, CAKE__COMPARE_VALUES, 0);
-    cake__put_bytes(&request, own->ids, own->count * sizeof own->ids[0]);
-    const int err = cake__compare_ask(verifying->store, node_id, &request, &answer);
-    for (size_t i = 0; err == 0 && i < own->count && cake__reader_left(&answer.reader) >= sizeof own->digests[i]; i++) {
-        const uint64_t version = cake__get_u64(&answer.reader);
-        const uint64_t value = cake__get_u64(&answer.reader);
-        if (version != 0 && version == own->digests[i].version && value != own->digests[i].value)
-            report_difference(verifying, node_id, &rows[i]);
-    }
-    cake__compare_end(&answer);
-    cake__buf_free(&request);
+    int err = 0;
+    for (size_t next = 0; err == 0 && next < own->count;)
+        err = compare_some(verifying, own, rows, node_id, &next);
+    if (err == CAKE_EPARSE)
+        cake__log(verifying->store->log, CAKE_LOG_WARN,
+                  "verify: node %u is older than 0.6.0, so keyspace %s is compared with it only by version", node_id,
+                  verifying->keyspace->name);
     return err;
 }
 

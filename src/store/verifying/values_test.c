@@ -3,6 +3,7 @@
 
 #include "storage/checksum.h"
 #include "store/for_server.h"
+#include "store/verifying/repairs.h"
 
 #include <stdlib.h>
 
@@ -119,6 +120,8 @@ static void a_repair_waits_for_a_replica_that_is_down(void **state)
     pass_time(&cluster, 20000);
     assert_int_equal(read_value(&cluster, 2, "k7"), CAKE_ECORRUPT);
     pass_time(&cluster, 20000);
+    cluster_crash(&cluster, 2);
+    cluster_start(&cluster, 2);
     assert_int_equal(cake__store_damaged_documents(cluster.members[2].store), 1);
     cluster_start(&cluster, 1);
     pass_time(&cluster, 20000);
@@ -143,6 +146,9 @@ static void only_a_verification_gives_up_the_last_copy(void **state)
     assert_int_equal(read_value(&cluster, 1, LONG_KEY), CAKE_ENOTFOUND);
     pass_time(&cluster, 5000);
     assert_int_equal(cake__store_damaged_documents(cluster.members[1].store), 0);
+    cluster_crash(&cluster, 1);
+    cluster_start(&cluster, 1);
+    assert_int_equal(cluster.members[1].store->repairs->lost_count, 1);
     cluster_close(&cluster);
 }
 

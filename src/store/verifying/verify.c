@@ -363,8 +363,10 @@ static int stage_mend(cake__task_t *task, cake__set_change_t *change)
     bool has_record = cake__change_find(change, &mend->look->id, &record, NULL);
     bool is_as_seen =
         has_record == mend->look->has_record && (!has_record || cake__is_same_record(&record, &mend->look->record));
-    if (mend->gives_up)
+    if (mend->gives_up) {
+        mend->err = is_as_seen ? 0 : CAKE_EBUSY;
         return is_as_seen ? cake__change_give_up(change, &mend->look->id) : 0;
+    }
     if (is_as_seen && has_record && !record.is_tombstone &&
         cake__wipe_may_have_passed(task->keyspace, mend->write.key, mend->look->epoch)) {
         mend->err = CAKE_EBUSY;
@@ -467,10 +469,12 @@ static bool heal(cake__verifying_t *verifying, const look_t *look, bool may_give
         return mend_tombstone(look, key) == 0;
     /* The others would ask for it for ever. What they have of the document before that write is found next. */
     mend_t giving_up = {.look = look, .gives_up = true};
-    if (may_give_up && !look->has_row && cake__verify_is_nowhere(verifying, &look->record) && run_mend(&giving_up) == 0)
-        cake__log(verifying->store->log, CAKE_LOG_ERROR,
-                  "verify: removed a document of keyspace %s, because no replica has an intact copy",
-                  look->keyspace->name);
+    if (!may_give_up || look->has_row || !cake__verify_is_nowhere(verifying, &look->record) ||
+        run_mend(&giving_up) != 0)
+        return false;
+    cake__log(verifying->store->log, CAKE_LOG_ERROR,
+              "verify: removed a document of keyspace %s, because no replica has an intact copy", look->keyspace->name);
+    (void)cake__run_on_loop(verifying->store->env, cake__repairs_note_loss, verifying->store);
     return false;
 }
 
