@@ -104,6 +104,17 @@ def restore_until(node, backup, text, flags=("--replace",)):
             command.wait()
 
 
+def test_a_repeated_restore_deletes_the_temporary_key_of_a_key_that_it_keeps(cluster: Cluster) -> None:
+    node = start(cluster, *REDIS, "--redis-db", "0=consistent", "--max-value-mib", "1")
+    client, backup = Client(node), cluster.dir / "backup"
+    assert client("RPUSH", "jobs", *(bytes([number]) * (512 << 10) for number in range(4))) == 4
+    succeed(node.run("backup", backup))
+    with restore_until(node, backup, b"LLEN"):
+        pass
+    assert client("DBSIZE") == 2
+    assert "kept 1 key" in succeed(node.run("restore", backup, "--db=0")) and client("KEYS", "*") == [b"jobs"]
+
+
 def test_an_interrupted_replacement_leaves_a_whole_collection(cluster: Cluster) -> None:
     node, backup = start(cluster, *REDIS, "--redis-db", "0=data"), cluster.dir / "backup"
     client = Client(node)
@@ -136,7 +147,42 @@ def test_a_repeated_restore_does_not_accept_an_incomplete_collection(cluster: Cl
     repeated = node.run("restore", backup, "--db=0")  # This command has another TMPDIR.
     assert repeated.status == 5 and "possibly incomplete: jobs" in repeated.err
     assert client("DEL", "jobs") == 1 and node.run("restore", backup, "--db=0").status == 0
-    assert client("LLEN", "jobs") == 20001 and node.ask("GET", "/registers/datacake-restore").body == b""
+    assert client("LLEN", "jobs") == 20001 and node.run("restore", backup, "--db=0").status == 0
+
+
+def test_concurrent_restores_do_not_double_a_list(cluster: Cluster) -> None:
+    node, backup = start(cluster, *REDIS, "--redis-db", "0=data"), cluster.dir / "backup"
+    client = Client(node)
+    assert client("RPUSH", "jobs", "first", "second") == 2
+    succeed(node.run("backup", backup))
+    assert client("DEL", "jobs") == 1
+    # The first restore has planned to create the list, and the second one is interrupted before its first write.
+    with restore_until(node, backup, b"EXISTS", flags=()) as (command, resume):
+        with restore_until(node, backup, b"RPUSH", flags=()):
+            resume()
+            assert command.wait() == 5 and client("LLEN", "jobs") == 0
+
+    # A restore takes over the key of another one that looks interrupted, but then continues.
+    with restore_until(node, backup, b"RPUSH", flags=()) as (command, resume):
+        succeed(node.run("restore", backup, "--db=0"))
+        resume()
+        assert command.wait() == 5
+    assert "possibly incomplete: jobs" in node.run("restore", backup, "--db=0").err
+
+
+def test_a_restore_reports_an_incomplete_collection_that_its_backup_lacks(cluster: Cluster) -> None:
+    node = start(cluster, *REDIS, "--redis-db", "0=data")
+    client = Client(node)
+    assert client("SET", "name", "saved") == b"OK"
+    succeed(node.run("backup", cluster.dir / "without"))
+    assert client("SADD", "cart", "saved") == 1
+    succeed(node.run("backup", cluster.dir / "with"))
+    assert client("DEL", "cart") == 1
+    with restore_until(node, cluster.dir / "with", b"SADD", flags=()):
+        pass
+    result = node.run("restore", cluster.dir / "without", "--db=0")
+    assert result.status == 5 and "possibly incomplete: cart" in result.err
+    succeed(node.run("restore", cluster.dir / "without", "--db=0", "--match=name"))
 
 
 def test_a_keyspace_records_the_collections_of_a_failed_restore(cluster: Cluster) -> None:
@@ -151,7 +197,7 @@ def test_a_keyspace_records_the_collections_of_a_failed_restore(cluster: Cluster
     assert "possibly incomplete: a" in node.run(*restore).err
     assert node.ask("PUT", "/maps/shop/a/0", b"fragment").status == 200
     repeated = node.run(*restore)
-    assert repeated.status == 5 and "an interrupted restore may have left 1 key incomplete" in repeated.err
+    assert repeated.status == 5 and "may have left 1 key incomplete" in repeated.err
     succeed(node.run(*repeated.err.split("run: datacake ")[1].split()))
     assert "kept 1 key" in succeed(node.run(*restore, "--match", "a"))
 

@@ -1,59 +1,28 @@
 #include "cli/restore_journal.h"
 
+#include "common/lines.h"
+#include "common/phrase.h"
+
 #include <stdio.h>
 #include <stdlib.h>
 
+#include <openssl/rand.h>
 #include <xxhash.h>
 
-#define ENTRY_BYTES  17u
-#define ATTEMPTS_MAX 100u /* Each conflict means that another restore has made progress. */
+#define KEYSPACE       "datacake-restore"
+#define NAME_SHOWN_MAX 48u /* An entry has this many bytes of the key's name. */
+#define ENTRY_BYTES    (JOURNAL_ID_BYTES + 4 * NAME_SHOWN_MAX + sizeof "...")
+#define ATTEMPTS_MAX   100u /* Each conflict means that another restore has made progress. */
+#define ONE_AT_A_TIME  "run one restore at a time"
 
-static const char *hash_name(cake_slice_t name, uint64_t seed, char out[ENTRY_BYTES])
-{
-    snprintf(out, ENTRY_BYTES, "%016llx", (unsigned long long)XXH64(name.data, name.len, seed));
-    return out;
-}
+/* ---- The register ------------------------------------------------------------------------------------------------ */
 
-/* A keyspace can have a key of each type under one name. */
-static const char *entry_of(const key_batch_t *batch, size_t index, char out[ENTRY_BYTES])
+/* The statuses 403, 404 and 412 are no errors. Call response_free in any case. */
+static int request(restore_journal_t *journal, const char *method, const char *query, const char *body,
+                   response_t *response)
 {
-    return hash_name(batch_name(batch, index), batch->keys[index].type, out);
-}
-
-static bool takes_several_writes(const destination_t *destination, size_t index)
-{
-    const batch_key_t *key = &destination->batch.keys[index];
-    return destination->merges && (key->type != CAKE_RDB_STRING || key->is_counter);
-}
-
-bool journal_concerns(const destination_t *destination, size_t index)
-{
-    return takes_several_writes(destination, index) &&
-           (!destination->batch.keys[index].exists || destination->replaces);
-}
-
-void journal_init(restore_journal_t *journal, const destination_t *destination, const char *target)
-{
-    *journal = (restore_journal_t){destination};
-    (void)hash_name(cake_slice_str(target), 0, journal->key);
-}
-
-void journal_close(restore_journal_t *journal)
-{
-    client_close(journal->client);
-    json_decref(journal->entries);
-}
-
-/* The statuses 404 and 412 are no errors. Call response_free in any case. */
-static int request(restore_journal_t *journal, const char *method, const char *body, response_t *response)
-{
-    const args_t *args = journal->destination->args;
-    char path[sizeof "/registers/" JOURNAL_KEYSPACE + ENTRY_BYTES], condition[48];
-    *response = (response_t){0};
-    const int status = journal->client == NULL ? client_from_args(args, &journal->client) : 0;
-    if (status != 0)
-        return status;
-    snprintf(path, sizeof path, "/registers/" JOURNAL_KEYSPACE "/%s", journal->key);
+    char path[sizeof "/registers/" KEYSPACE + JOURNAL_ID_BYTES + 16], condition[48];
+    snprintf(path, sizeof path, "/registers/" KEYSPACE "/%s%s", journal->key, query);
     snprintf(condition, sizeof condition, "If-Match: \"%llu\"\r\n", (unsigned long long)journal->version);
     client_set_headers(journal->client, strcmp(method, "GET") == 0 ? NULL
                                         : journal->version == 0    ? "If-None-Match: *\r\n"
@@ -61,19 +30,16 @@ static int request(restore_journal_t *journal, const char *method, const char *b
     const int err = client_request(journal->client, method, path, body, strlen(body), NULL, NULL, response);
     client_set_headers(journal->client, NULL);
     journal->is_denied = err == 0 && response->status == 403;
-    if (journal->is_denied)
-        return fail(args, 0,
-                    "warning: the user may not use the registers of keyspace " JOURNAL_KEYSPACE ", so an interrupted "
-                    "restore can leave a collection incomplete without notice");
     const bool is_answered =
         err == 0 && (response->status == 200 || response->status == 404 || response->status == 412);
-    return is_answered ? 0 : client_fail(args, journal->client, err, response);
+    return is_answered || journal->is_denied ? 0
+                                             : client_fail(journal->destination->args, journal->client, err, response);
 }
 
 static int read_entries(restore_journal_t *journal)
 {
-    response_t response;
-    const int status = request(journal, "GET", "", &response);
+    response_t response = {0};
+    const int status = journal->is_denied ? 0 : request(journal, "GET", "", "", &response);
     json_decref(journal->entries);
     journal->version = response.status == 200 ? response.version : 0;
     journal->entries =
@@ -83,56 +49,222 @@ static int read_entries(restore_journal_t *journal)
         return status;
     return fail(journal->destination->args, EXIT_OTHER,
                 "cannot read the keys of an interrupted restore; restore the keys that may be incomplete with "
-                "--replace, after: datacake register del " JOURNAL_KEYSPACE " %s",
+                "--replace, after: datacake register del " KEYSPACE " %s",
                 journal->key);
 }
 
-/* Changes the entries of the latest read, and stores them unless another restore has changed the register since. */
-static int write_entries(restore_journal_t *journal, bool is_unfinished, bool *is_written)
+/* Stores the entries unless another restore has changed the register since the latest read. */
+static int store_entries(restore_journal_t *journal, unsigned attempt, bool *has_conflict)
 {
-    const destination_t *destination = journal->destination;
-    char entry[ENTRY_BYTES];
-    bool has_memory = true;
-    for (size_t i = 0; i < destination->batch.count; i++) {
-        if (journal_concerns(destination, i) && is_unfinished)
-            has_memory &= json_object_set(journal->entries, entry_of(&destination->batch, i, entry), json_true()) == 0;
-        else if (journal_concerns(destination, i))
-            (void)json_object_del(journal->entries, entry_of(&destination->batch, i, entry));
-    }
-    const bool is_empty = json_object_size(journal->entries) == 0;
-    char *text = has_memory ? json_dumps(journal->entries, JSON_COMPACT) : NULL;
-    if (text == NULL)
-        return fail(destination->args, EXIT_OTHER, "out of memory");
-    response_t response;
-    const int status = request(journal, is_empty ? "DELETE" : "PUT", is_empty ? "" : text, &response);
-    *is_written = response.status != 412;
+    const args_t *args = journal->destination->args;
+    char *text = json_dumps(journal->entries, JSON_COMPACT);
+    const char *query = json_object_size(journal->entries) == 0 ? "?ttl=3600" : "";
+    response_t response = {0};
+    int status = text == NULL ? fail(args, EXIT_OTHER, "out of memory") : 0;
+    if (status == 0 && !journal->is_denied)
+        status = request(journal, "PUT", query, text, &response);
+    *has_conflict = response.status == 412;
     response_free(&response);
     free(text);
+    if (*has_conflict && attempt == ATTEMPTS_MAX)
+        return fail(args, EXIT_OTHER, "too many restores are writing to the same destination; " ONE_AT_A_TIME);
     return status;
 }
 
-int journal_record(restore_journal_t *journal, bool is_unfinished)
+int journal_open(restore_journal_t *journal, destination_t *destination, const char *target)
 {
-    bool is_written = true;
-    int status = 0;
-    for (size_t i = 0; is_written && i < journal->destination->batch.count; i++)
-        is_written = !journal_concerns(journal->destination, i);
-    for (unsigned attempt = 0; status == 0 && !is_written && !journal->is_denied; attempt++) {
-        if (attempt == ATTEMPTS_MAX)
-            return fail(journal->destination->args, EXIT_OTHER,
-                        "too many restores are writing to the same destination; run them one after the other");
-        if ((status = read_entries(journal)) == 0 && !journal->is_denied)
-            status = write_entries(journal, is_unfinished, &is_written);
-    }
+    unsigned long long id;
+    *journal = (restore_journal_t){destination};
+    if (!destination->merges)
+        return 0;
+    if (RAND_bytes((unsigned char *)&id, sizeof id) != 1)
+        return fail(destination->args, EXIT_OTHER, "cannot get random numbers from the system");
+    snprintf(journal->owner, sizeof journal->owner, "%016llx", id);
+    snprintf(journal->key, sizeof journal->key, "%016llx", (unsigned long long)XXH64(target, strlen(target), 0));
+    int status = client_from_args(destination->args, &journal->client);
+    status = status != 0 ? status : read_entries(journal);
+    journal->inherited = json_copy(journal->entries);
+    journal->unplanned = json_copy(journal->entries);
+    if (status == 0 && (journal->inherited == NULL || journal->unplanned == NULL))
+        return fail(destination->args, EXIT_OTHER, "out of memory");
     return status;
 }
 
-int journal_find(restore_journal_t *journal, size_t index, bool *is_unfinished)
+void journal_close(restore_journal_t *journal)
+{
+    client_close(journal->client);
+    json_decref(journal->entries);
+    json_decref(journal->inherited);
+    json_decref(journal->unplanned);
+}
+
+/* ---- The keys of a batch ----------------------------------------------------------------------------------------- */
+
+/* A keyspace can have a key of each type under one name. The function returns NULL if it has no memory. */
+static const char *entry_of(const restore_journal_t *journal, size_t index, char out[ENTRY_BYTES])
+{
+    const key_batch_t *batch = &journal->destination->batch;
+    const cake_slice_t name = batch_name(batch, index);
+    const bool is_cut = name.len > NAME_SHOWN_MAX;
+    text_t shown = TEXT_INIT(0);
+    line_escape(&shown, (cake_slice_t){name.data, is_cut ? NAME_SHOWN_MAX : name.len});
+    snprintf(out, ENTRY_BYTES, "%016llx %s%s", (unsigned long long)XXH64(name.data, name.len, batch->keys[index].type),
+             shown.len > 0 ? shown.data : "", is_cut ? "..." : "");
+    const bool has_failed = shown.failed;
+    text_free(&shown);
+    return has_failed ? NULL : out;
+}
+
+static bool takes_several_writes(const destination_t *destination, size_t index)
+{
+    const batch_key_t *key = &destination->batch.keys[index];
+    return destination->merges && (key->type != CAKE_RDB_STRING || key->is_counter);
+}
+
+static bool needs_journal(const destination_t *destination)
+{
+    for (size_t i = 0; i < destination->batch.count; i++) {
+        if (takes_several_writes(destination, i))
+            return true;
+    }
+    return false;
+}
+
+static bool is_written(const destination_t *destination, size_t index)
+{
+    return !destination->batch.keys[index].exists || destination->replaces;
+}
+
+static void report_key(restore_journal_t *journal, size_t index)
+{
+    batch_print_key(stderr, "possibly incomplete:", &journal->destination->batch, index);
+    journal->unfinished++;
+}
+
+typedef bool (*entry_fn)(restore_journal_t *journal, size_t index, const char *entry);
+
+/* Calls `visit` for each key that takes several writes. That function returns false if it has no memory. */
+static int visit_entries(restore_journal_t *journal, entry_fn visit)
 {
     const destination_t *destination = journal->destination;
-    const bool is_kept = takes_several_writes(destination, index) && !journal_concerns(destination, index);
-    const int status = is_kept && journal->entries == NULL ? read_entries(journal) : 0;
     char entry[ENTRY_BYTES];
-    *is_unfinished = is_kept && json_object_get(journal->entries, entry_of(&destination->batch, index, entry)) != NULL;
-    return status;
+    for (size_t i = 0; i < destination->batch.count; i++) {
+        if (takes_several_writes(destination, i) && (entry_of(journal, i, entry) == NULL || !visit(journal, i, entry)))
+            return fail(destination->args, EXIT_OTHER, "out of memory");
+    }
+    return 0;
+}
+
+/* ---- The plan ---------------------------------------------------------------------------------------------------- */
+
+static bool plan_entry(restore_journal_t *journal, size_t index, const char *entry)
+{
+    if (!is_written(journal->destination, index) && json_object_get(journal->entries, entry) != NULL)
+        report_key(journal, index);
+    (void)json_object_del(journal->unplanned, entry);
+    return true;
+}
+
+int journal_plan_batch(restore_journal_t *journal)
+{
+    if (!needs_journal(journal->destination))
+        return 0;
+    const int status = read_entries(journal);
+    return status != 0 ? status : visit_entries(journal, plan_entry);
+}
+
+int journal_end_plan(restore_journal_t *journal, bool has_all_keys)
+{
+    void *at = has_all_keys ? json_object_iter(journal->unplanned) : NULL;
+    for (; at != NULL; at = json_object_iter_next(journal->unplanned, at)) {
+        const char *entry = json_object_iter_key(at);
+        fprintf(stderr, "possibly incomplete:%s\n", entry + strcspn(entry, " "));
+        journal->unfinished++;
+    }
+    if (journal->unfinished == 0)
+        return 0;
+    return fail(journal->destination->args, EXIT_OTHER,
+                "another restore is still running, or was interrupted and may have left %s incomplete, so nothing was "
+                "changed; when it has ended, delete those keys or keep them as they are, and before you repeat this "
+                "command, run: datacake register del " KEYSPACE " %s",
+                phrase_count((int64_t)journal->unfinished, "key").text, journal->key);
+}
+
+/* ---- The writes -------------------------------------------------------------------------------------------------- */
+
+static bool own_entry(restore_journal_t *journal, const char *entry)
+{
+    return json_object_set_new(journal->entries, entry, json_string(journal->owner)) == 0;
+}
+
+static bool claim_entry(restore_journal_t *journal, size_t index, const char *entry)
+{
+    const json_t *owner = json_object_get(journal->entries, entry);
+    const bool writes = is_written(journal->destination, index);
+    if (owner != NULL && !(writes && json_equal(owner, json_object_get(journal->inherited, entry))))
+        report_key(journal, index);
+    return !writes || own_entry(journal, entry);
+}
+
+/* Another restore may have taken over the entry, and written the key too. The entry then stays, or returns. */
+static bool release_entry(restore_journal_t *journal, size_t index, const char *entry)
+{
+    const char *owner = json_string_value(json_object_get(journal->entries, entry));
+    if (!is_written(journal->destination, index) || journal->is_denied)
+        return true;
+    if (owner != NULL && strcmp(owner, journal->owner) == 0)
+        return json_object_del(journal->entries, entry) == 0;
+    report_key(journal, index);
+    return own_entry(journal, entry);
+}
+
+static int claim_batch(restore_journal_t *journal)
+{
+    destination_t *destination = journal->destination;
+    bool has_conflict = true;
+    int status = 0;
+    for (unsigned attempt = 1; status == 0 && has_conflict; attempt++) {
+        status = read_entries(journal);
+        status = status != 0 ? status : destination_probe(destination);
+        status = status != 0 ? status : visit_entries(journal, claim_entry);
+        if (status == 0 && journal->unfinished > 0)
+            return fail(destination->args, EXIT_OTHER, "another restore has begun to write these keys; " ONE_AT_A_TIME);
+        status = status != 0 ? status : store_entries(journal, attempt, &has_conflict);
+    }
+    if (status != 0 || !journal->is_denied || journal->has_warned)
+        return status;
+    journal->has_warned = true;
+    return fail(destination->args, 0,
+                "warning: the user may not use the registers of keyspace " KEYSPACE ", so an interrupted restore can "
+                "leave a collection incomplete without notice");
+}
+
+static int release_batch(restore_journal_t *journal)
+{
+    bool has_conflict = true;
+    int status = 0;
+    for (unsigned attempt = 1; status == 0 && has_conflict; attempt++) {
+        status = read_entries(journal);
+        status = status != 0 ? status : visit_entries(journal, release_entry);
+        status = status != 0 ? status : store_entries(journal, attempt, &has_conflict);
+    }
+    if (status != 0 || journal->unfinished == 0)
+        return status;
+    return fail(journal->destination->args, EXIT_OTHER,
+                "another restore may have written these keys at the same time; delete them, and " ONE_AT_A_TIME);
+}
+
+int journal_write_batch(restore_journal_t *journal)
+{
+    destination_t *destination = journal->destination;
+    const bool is_recorded = needs_journal(destination);
+    int status = is_recorded ? claim_batch(journal) : destination_probe(destination);
+    if (status != 0)
+        return status;
+    status = destination->ops->write(destination);
+    for (size_t i = 0; status != 0 && i < destination->batch.count; i++) {
+        if (takes_several_writes(destination, i) && is_written(destination, i))
+            report_key(journal, i);
+    }
+    return status != 0 || !is_recorded ? status : release_batch(journal);
 }

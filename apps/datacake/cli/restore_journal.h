@@ -1,37 +1,47 @@
 /* restore_journal.h records the collections that a restore has begun to write in several steps, and has not finished.
  *
- * Such a key exists, so a repeated restore of missing keys would keep the fragment and report success. The journal is a
- * register, so that a restore from any machine finds it, and no eviction removes it. Its value is a JSON object whose
- * names are the hashes of those keys. The register exists only while it has keys. Concurrent restores share the
- * register, and change it by compare-and-set. */
+ * Such a key exists, so a repeated restore of missing keys would keep the fragment and report success. Two restores
+ * that both find a key missing would both append to it. The journal is a register, so that a restore from any machine
+ * finds it, and no eviction removes it. Its value is a JSON object with one entry for each of those keys:
+ *
+ *   "HASH START_OF_THE_NAME": "ID OF THE RESTORE"
+ *
+ * A restore reads the register, probes its keys, and claims them by compare-and-set. The claim therefore fails if
+ * another restore has begun or finished a key since the probe. For that comparison, an empty register stays for an
+ * hour. A restore takes over only the entries that existed at its start. */
 #ifndef DATACAKE_APP_CLI_RESTORE_JOURNAL_H
 #define DATACAKE_APP_CLI_RESTORE_JOURNAL_H
 
 #include "migration/destination.h"
 
-#define JOURNAL_KEYSPACE "datacake-restore"
+#define JOURNAL_ID_BYTES 17u
 
 typedef struct restore_journal {
-    const destination_t *destination;
-    client_t *client; /* The connection is opened when the first collection needs the journal. */
-    char key[17];     /* This is the key of the register. */
-    json_t *entries;  /* The register had this value and this version at its latest read. */
+    destination_t *destination;
+    client_t *client;
+    char key[JOURNAL_ID_BYTES];   /* This is the key of the register. */
+    char owner[JOURNAL_ID_BYTES]; /* This is the ID of this restore. */
+    json_t *entries;              /* The register had this value and this version at its latest read. */
     uint64_t version;
-    bool is_denied; /* The user may not use the register, and has been warned. */
+    json_t *inherited;   /* The register had these entries when this restore started. */
+    json_t *unplanned;   /* The plan has not reached these inherited entries yet. */
+    uint64_t unfinished; /* This many keys have been reported as possibly incomplete. */
+    bool is_denied;      /* The user may not use the register. */
+    bool has_warned;
 } restore_journal_t;
 
-/* Returns whether a failed write can leave this key of the probed batch incomplete. */
-bool journal_concerns(const destination_t *destination, size_t index);
+/* The functions that return an int return 0, or print an error and return the exit status. */
 
-/* `target` describes the destination, as in "database 0". A zeroed journal may be closed too. */
-void journal_init(restore_journal_t *journal, const destination_t *destination, const char *target);
+/* `target` describes the destination, as in "database 0". Close the journal in any case. A zeroed one may be closed. */
+int journal_open(restore_journal_t *journal, destination_t *destination, const char *target);
 void journal_close(restore_journal_t *journal);
 
-/* The next two functions return 0, or print an error and return the exit status. */
+/* Names the unfinished keys of the probed batch that the restore would keep. */
+int journal_plan_batch(restore_journal_t *journal);
+/* Fails if the restore would leave an unfinished key. If `has_all_keys` is true, so does a key outside the plan. */
+int journal_end_plan(restore_journal_t *journal, bool has_all_keys);
 
-/* Adds or removes the keys of the batch that the journal concerns. */
-int journal_record(restore_journal_t *journal, bool is_unfinished);
-/* Finds out whether the restore would keep this key of the probed batch, although another one has not finished it. */
-int journal_find(restore_journal_t *journal, size_t index, bool *is_unfinished);
+/* Probes the batch, and writes it while its collections are in the journal. */
+int journal_write_batch(restore_journal_t *journal);
 
 #endif

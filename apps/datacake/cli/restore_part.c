@@ -13,7 +13,6 @@
 #include "cli/restore_journal.h"
 #include "client/ask.h"
 #include "common/clock.h"
-#include "common/lines.h"
 #include "common/phrase.h"
 #include "common/progress.h"
 #include "migration/register_copy.h"
@@ -41,7 +40,6 @@ typedef struct {
     uint64_t next_point_ms;             /* That point is old enough at this time. */
     progress_t *progress;       /* Only the load of a whole database has this member. No client can see its keys yet. */
     uint64_t missing, existing; /* These members count the keys of the current pass. */
-    uint64_t unfinished;        /* This many of the existing keys are in the journal, and would be kept. */
     restore_journal_t journal;
 } restore_t;
 
@@ -57,14 +55,6 @@ static const char *describe(const contents_t *contents, const char *keyspace, ch
 
 /* ---- Batches ----------------------------------------------------------------------------------------------------- */
 
-static void print_key(FILE *file, const char *verb, const key_batch_t *batch, size_t index)
-{
-    text_t name = TEXT_INIT(0);
-    line_escape(&name, batch_name(batch, index));
-    fprintf(file, "%s %s\n", verb, name.len > 0 ? name.data : "");
-    text_free(&name);
-}
-
 static uint64_t count_writes(const restore_t *restore)
 {
     return restore->missing + (restore->destination->replaces ? restore->existing : 0);
@@ -73,19 +63,23 @@ static uint64_t count_writes(const restore_t *restore)
 static int write_batch(restore_t *restore)
 {
     destination_t *destination = restore->destination;
-    if (restore->progress != NULL)
-        return destination->ops->write(destination);
-    job_allow_interruption(false);
-    int status = journal_record(&restore->journal, true);
-    if (status == 0 && (status = destination->ops->write(destination)) != 0) {
-        for (size_t i = 0; i < destination->batch.count; i++) {
-            if (journal_concerns(destination, i))
-                print_key(stderr, "possibly incomplete:", &destination->batch, i);
-        }
+    if (restore->progress != NULL) {
+        const int status = destination_probe(destination);
+        return status != 0 ? status : destination->ops->write(destination);
     }
-    status = status != 0 ? status : journal_record(&restore->journal, false);
+    job_allow_interruption(false);
+    const int status = journal_write_batch(&restore->journal);
     job_allow_interruption(true);
     return status;
+}
+
+static int plan_batch(restore_t *restore)
+{
+    destination_t *destination = restore->destination;
+    int status = destination_probe(destination);
+    if (status == 0 && destination->ops->check != NULL)
+        status = destination->ops->check(destination);
+    return status != 0 ? status : journal_plan_batch(&restore->journal);
 }
 
 static int fetch_status(restore_t *restore)
@@ -125,24 +119,13 @@ static int finish_batch(restore_t *restore)
     if (batch->count == 0)
         return 0;
     int status = advance_point(restore);
-    status = status != 0 ? status : destination->ops->probe(destination);
-    if (status == 0 && batch->values.failed)
-        status = fail(destination->args, EXIT_OTHER, "out of memory");
-    if (status == 0 && restore->is_writing)
-        status = write_batch(restore);
-    else if (status == 0 && destination->ops->check != NULL)
-        status = destination->ops->check(destination);
+    if (status == 0)
+        status = restore->is_writing ? write_batch(restore) : plan_batch(restore);
     for (size_t i = 0; status == 0 && i < batch->count; i++) {
         const bool exists = batch->keys[i].exists;
         if (!restore->is_writing && (!exists || destination->replaces) &&
             (shows_all || count_writes(restore) < SHOWN_MAX))
-            print_key(stdout, exists ? "replace" : "create", batch, i);
-        bool is_unfinished = false;
-        if (!restore->is_writing && (status = journal_find(&restore->journal, i, &is_unfinished)) == 0 &&
-            is_unfinished) {
-            print_key(stderr, "possibly incomplete:", batch, i);
-            restore->unfinished++;
-        }
+            batch_print_key(stdout, exists ? "replace" : "create", batch, i);
         ++*(exists ? &restore->existing : &restore->missing);
     }
     if (restore->progress != NULL)
@@ -240,6 +223,11 @@ static int check_sharding(const restore_t *restore)
                 restore->target, restore->target);
 }
 
+static bool is_filtered(const restore_t *restore)
+{
+    return restore->contents.pattern != NULL || args_has(restore->job.args, "lost");
+}
+
 static int print_plan(const restore_t *restore, const cake__backup_info_t *info)
 {
     const contents_t *contents = &restore->contents;
@@ -251,8 +239,7 @@ static int print_plan(const restore_t *restore, const cake__backup_info_t *info)
              contents->keyspace);
     if (missing + existing == 0)
         return fail(args, EXIT_NOT_FOUND, "%s has no unexpired key in %s%s", restore->job.draft.from,
-                    describe(contents, contents->keyspace, title),
-                    contents->pattern != NULL || args_has(args, "lost") ? " that matches" : "");
+                    describe(contents, contents->keyspace, title), is_filtered(restore) ? " that matches" : "");
     if (writes > SHOWN_MAX && !args_has(args, "dry-run"))
         printf("and %llu more, which --dry-run lists\n", writes - SHOWN_MAX);
     printf("%s from the backup%s%s: %s to create, %s to %s\n", describe(contents, restore->target, title),
@@ -269,18 +256,15 @@ static int restore_keys(restore_t *restore, const cake__backup_info_t *info)
     int status = run_pass(restore, &restore->contents, false);
     if (status != 0)
         return fail(args, status, "nothing was changed");
-    if (restore->unfinished > 0)
-        return fail(args, EXIT_OTHER,
-                    "an interrupted restore may have left %s incomplete, so nothing was changed; delete those keys and "
-                    "run the command again; to keep them as they are, run: datacake register del " JOURNAL_KEYSPACE
-                    " %s",
-                    phrase_count((int64_t)restore->unfinished, "key").text, restore->journal.key);
+    if ((status = journal_end_plan(&restore->journal, !is_filtered(restore))) != 0)
+        return status;
     if ((status = print_plan(restore, info)) != 0 || args_has(args, "dry-run"))
         return status;
     if (restore->destination->merges && !restore->destination->replaces && restore->next_point[0] == 0)
         fail(args, 0,
              "warning: a node is older than 0.6.0, so the restore can overwrite keys that clients create meanwhile");
-    if (count_writes(restore) > 0 && (status = run_pass(restore, &restore->contents, true)) != 0)
+    const bool has_work = count_writes(restore) > 0 || restore->destination->may_have_remnants;
+    if (has_work && (status = run_pass(restore, &restore->contents, true)) != 0)
         return fail(args, status, "stopped after at least %s; run the command again",
                     phrase_count((int64_t)(count_writes(restore) - restore->destination->overtaken), "key").text);
     const uint64_t written = count_writes(restore) - restore->destination->overtaken;
@@ -309,9 +293,9 @@ static int restore_in_child(const draft_job_t *job, cake__backup_info_t *info)
                                            &restore.destination);
     if (status == 0) {
         char title[TITLE_MAX];
-        journal_init(&restore.journal, restore.destination, describe(contents, restore.target, title));
         restore.destination->replaces = args_has(job->args, "replace");
-        status = restore_keys(&restore, info);
+        status = journal_open(&restore.journal, restore.destination, describe(contents, restore.target, title));
+        status = status != 0 ? status : restore_keys(&restore, info);
     }
     journal_close(&restore.journal);
     destination_close(restore.destination);

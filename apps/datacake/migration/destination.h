@@ -13,6 +13,8 @@
 #include <datacake/hlc.h>
 #include <datacake/rdb.h>
 
+#include <stdio.h>
+
 #define BATCH_KEYS_MAX 2000u
 
 typedef struct batch_key {
@@ -39,6 +41,9 @@ static inline cake_slice_t batch_name(const key_batch_t *batch, size_t index)
     const batch_key_t *key = &batch->keys[index];
     return (cake_slice_t){key->name_len == 0 ? "" : batch->names.data + key->name_at, key->name_len};
 }
+
+/* Prints a line with `verb` and the escaped name of the key. */
+void batch_print_key(FILE *file, const char *verb, const key_batch_t *batch, size_t index);
 
 /* Compares two keys bytewise, like memcmp. */
 static inline int key_compare(cake_slice_t a, cake_slice_t b)
@@ -67,8 +72,9 @@ struct destination {
     const destination_ops_t *ops;
     const args_t *args;
     bool replaces;
-    bool has_atomic_keys; /* A failed write leaves no key incomplete. */
-    bool merges;          /* The data is always available, so no condition can see the writes of all nodes. */
+    bool has_atomic_keys;   /* A failed write leaves no key incomplete. */
+    bool merges;            /* The data is always available, so no condition can see the writes of all nodes. */
+    bool may_have_remnants; /* A check has seen a key whose earlier restore may have left a temporary key. */
     /* Unless this timestamp is empty, the writes must lose against all writes after it. */
     char as_of[CAKE_HLC_TEXT_MAX];
     key_batch_t batch;
@@ -83,13 +89,9 @@ int destination_open_keyspace(const args_t *args, const char *keyspace, bool has
  * fence 0, the function only waits until all shards serve clients. */
 int destination_await_fence(destination_t *database, uint64_t fence);
 
-static inline void destination_close(destination_t *destination)
-{
-    if (destination == NULL)
-        return;
-    text_free(&destination->batch.names);
-    text_free(&destination->batch.values);
-    destination->ops->close(destination);
-}
+/* Calls the operation `probe`. A batch can be probed again. */
+int destination_probe(destination_t *destination);
+
+void destination_close(destination_t *destination);
 
 #endif

@@ -71,6 +71,8 @@ static int add_element(destination_t *destination, bool is_first, const cake_rdb
                     QUOTED(record.name));
     key->element_count++;
     key->element_bytes += element->name.len + element->value.len;
+    for (size_t i = 0; i < 2 * element->field_count; i++)
+        key->element_bytes += element->fields[i].len;
     if (database->writer == NULL)
         err = cake_rdb_writer_open(append_bytes, &batch->values, CAKE_RDB_REDIS, NULL, &database->writer);
     if (err == 0 && is_first)
@@ -90,7 +92,8 @@ static int probe_batch(destination_t *destination)
     database_t *database = (database_t *)destination;
     target_t *target = database->loader.target;
     bool is_old_node = false;
-    const int err = cake_rdb_write(database->writer, &(cake_rdb_record_t){.kind = CAKE_RDB_END});
+    const cake_rdb_record_t end = {.kind = CAKE_RDB_END};
+    const int err = database->writer == NULL ? 0 : cake_rdb_write(database->writer, &end);
     cake_rdb_writer_close(database->writer);
     database->writer = NULL;
     database->answered = 0;
@@ -131,6 +134,13 @@ static int write_key(database_t *database, const batch_key_t *key, cake_rdb_read
                                                                                                    : CAKE_ECANCELED;
 }
 
+/* The estimate is above the size of the dump, which decides whether the loader uses a temporary name. */
+static bool may_be_staged(const database_t *database, const batch_key_t *key)
+{
+    return database->base.has_atomic_keys && key->type != CAKE_RDB_STRING &&
+           key->element_bytes + 64 * key->element_count > database->loader.atomic_bytes;
+}
+
 static int load_batch(database_t *database, bool writes)
 {
     const key_batch_t *batch = &database->base.batch;
@@ -145,6 +155,10 @@ static int load_batch(database_t *database, bool writes)
         if (!key->exists || database->base.replaces)
             err = writes ? write_key(database, key, reader, &record)
                          : loader_check(database->loader.target, reader, &record, &database->size);
+        else if (may_be_staged(database, key) && writes)
+            err = loader_delete_staged(database->loader.target, &record);
+        else
+            database->base.may_have_remnants |= may_be_staged(database, key);
     }
     cake_rdb_reader_close(reader);
     return report(database, err);

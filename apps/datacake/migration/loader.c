@@ -473,6 +473,16 @@ static int staged_read(loader_t *loader, cake_rdb_reader_t *reader, const cake_r
     return err;
 }
 
+int loader_delete_staged(target_t *target, const cake_rdb_record_t *key)
+{
+    text_t staged = TEXT_INIT(0);
+    name_staged_key(&staged, key->name);
+    const cake_slice_t name = {staged.data, staged.len};
+    const int err = staged.failed ? CAKE_ENOMEM : as_error(loader_delete(target, key->db, name));
+    text_free(&staged);
+    return err;
+}
+
 void loader_abandon(loader_t *loader)
 {
     const cake_slice_t name = {loader->staged.data, loader->staged.len};

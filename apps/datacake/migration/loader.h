@@ -69,6 +69,9 @@ int loader_read(loader_t *loader, cake_rdb_reader_t *reader, const cake_rdb_reco
 /* After a failure of loader_read, tries to delete its temporary key. The function may overwrite the problem. */
 void loader_abandon(loader_t *loader);
 
+/* Deletes the temporary key that a killed loader may have left for this key. The result is that of loader_read. */
+int loader_delete_staged(target_t *target, const cake_rdb_record_t *key);
+
 /* Replaces a key with the value of a DUMP payload. */
 bool loader_restore(loader_t *loader, const cake_rdb_record_t *key, cake_slice_t dump);
 
