@@ -56,6 +56,14 @@ static void list_transactions(cake__shard_t *shard)
             cake__shard_call(shard, &envelope, on_transactions, shard) == 0;
 }
 
+static void note_gone(cake__shard_t *shard)
+{
+    cake__owners_t *owners = shard->consistent->sharding.owners;
+    owners->is_any_shard_gone = true;
+    shard->holdings.gone_ns = owners->roll.started_ns;
+    shard->holdings.gone_group_id = shard->executor.group == NULL ? 0 : shard->executor.group->id;
+}
+
 static bool survey(void *arg, uint64_t since_ns)
 {
     cake__consistent_t *consistent = arg;
@@ -72,7 +80,8 @@ static bool survey(void *arg, uint64_t since_ns)
     cake__shards_open_known(consistent);
     CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
     {
-        owners->is_any_shard_gone |= !has_intact_replica(shard);
+        if (!has_intact_replica(shard))
+            note_gone(shard);
         if (is_first)
             list_transactions(shard);
         if (!has_leader(shard) ||
@@ -84,13 +93,17 @@ static bool survey(void *arg, uint64_t since_ns)
     return (is_complete && owners->listing_count == 0) || has_passed(consistent, roll->ended_ns, SURVEY_MS);
 }
 
+static bool is_owned(const cake__shard_t *shard, unsigned db, unsigned bucket)
+{
+    const cake__sharding_t *sharding = &shard->consistent->sharding;
+    return (sharding->scattered_dbs >> db & 1) != 0 && cake__bucket_owner(&sharding->maps, db, bucket) == shard->number;
+}
+
 /* A rescued home group can lack buckets even if it is the only owner of their database, as after a missed swap. */
 static bool is_lost(const cake__shard_t *shard, unsigned db, unsigned bucket)
 {
-    const cake__sharding_t *sharding = &shard->consistent->sharding;
     if (!has_intact_replica(shard))
-        return (sharding->scattered_dbs >> db & 1) != 0 &&
-               cake__bucket_owner(&sharding->maps, db, bucket) == shard->number;
+        return is_owned(shard, db, bucket);
     return has_responded(shard) && shard->holdings.lost_buckets > 0 && cake__shard_lacks(shard, db, bucket);
 }
 
@@ -105,8 +118,7 @@ static bool is_unverified(const cake__shard_t *shard, unsigned db, unsigned buck
 {
     const cake__sharding_t *sharding = &shard->consistent->sharding;
     const bool may_have_lost = has_leader(shard) || (has_intact_replica(shard) && sharding->owners->is_any_shard_gone);
-    return may_have_lost && !has_responded(shard) && (sharding->scattered_dbs >> db & 1) != 0 &&
-           cake__bucket_owner(&sharding->maps, db, bucket) == shard->number;
+    return may_have_lost && !has_responded(shard) && is_owned(shard, db, bucket);
 }
 
 static bool has_buckets(const cake__shard_t *shard, cake__bucket_test_fn matches)
@@ -279,16 +291,24 @@ static bool is_outdated(const cake__shard_t *shard)
     return false;
 }
 
+/* A new home group has opened its buckets by itself, while it settled. */
+static bool has_replaced_home(const cake__shard_t *shard, const cake__operation_t *operation)
+{
+    return shard->number == CAKE__HOME && shard->holdings.gone_ns >= operation->started_ns &&
+           shard->holdings.gone_group_id != shard->executor.group->id;
+}
+
 /* Returns whether the shard is in order, and all nodes can know of its loss. */
 static bool open_shard(cake__shard_t *shard, cake__operation_t *operation)
 {
     cake__consistent_t *consistent = shard->consistent;
-    const bool has_losses = has_buckets(shard, is_lost);
+    const bool has_losses = has_buckets(shard, is_lost), is_replaced = has_replaced_home(shard, operation);
     const bool is_listed = shard->holdings.listed_ns >= operation->started_ns;
-    if (has_losses && !is_listed) {
+    if (is_replaced || (has_losses && !is_listed)) {
         cake__sentence_t slots;
         cake__sentence_begin(&slots, operation, "Shard %u has lost these keys: ", shard->number);
-        list_slots(&slots, shard, is_lost);
+        list_slots(&slots, shard, is_replaced ? is_owned : is_lost);
+        shard->holdings.gone_ns = 0;
     }
     if (has_losses)
         shard->holdings.listed_ns = cake__now_ns(consistent->store->env);

@@ -461,6 +461,19 @@ static void a_rescued_source_waits_for_a_target_without_a_majority(void **state)
     test_close(&disaster.site.test);
 }
 
+/* The surviving nodes believe that the source has given its buckets to the lost home group. */
+static void lose_home_group_after_move(disaster_t *disaster, uint16_t source)
+{
+    order_t order = hand_out(disaster, source, CAKE__HOME, CAKE__HOME, 1);
+    lose_nodes(disaster, disaster->holders[CAKE__HOME], false);
+    for (int id = 1; id <= NODES; id++) {
+        order.consistent = (disaster->live >> id & 1) != 0 ? consistent_on(disaster, id) : NULL;
+        if (order.consistent != NULL)
+            run_on(disaster, id, learn_order, &order);
+    }
+    cake__buf_free(&order.data);
+}
+
 /* The survivors know of a move to the lost home group, which the rescue of its source undoes. */
 static void a_new_home_group_leaves_buckets_to_a_source_that_has_kept_them(void **state)
 {
@@ -470,14 +483,7 @@ static void a_new_home_group_leaves_buckets_to_a_source_that_has_kept_them(void 
     int key = 0;
     while ((disaster.holders[disaster.owners[key]] & survivors) == 0)
         key++;
-    order_t order = hand_out(&disaster, disaster.owners[key], CAKE__HOME, CAKE__HOME, 1);
-    lose_nodes(&disaster, disaster.holders[CAKE__HOME], false);
-    for (int id = 1; id <= NODES; id++) {
-        order.consistent = (survivors >> id & 1) != 0 ? consistent_on(&disaster, id) : NULL;
-        if (order.consistent != NULL)
-            run_on(&disaster, id, learn_order, &order);
-    }
-    cake__buf_free(&order.data);
+    lose_home_group_after_move(&disaster, disaster.owners[key]);
     count_during_recovery(&disaster, survivors);
     wait_ms(&disaster.site.test, 10000);
     assert_keys(&disaster, survivors);
@@ -550,6 +556,18 @@ static void a_recovery_opens_a_database_that_only_the_home_group_should_have(voi
     test_close(&disaster.site.test);
 }
 
+static void a_recovery_reports_the_keys_of_a_lost_home_group(void **state)
+{
+    disaster_t disaster;
+    open_disaster(&disaster);
+    int key = 0;
+    while (disaster.holders[disaster.owners[key]] != disaster.holders[CAKE__HOME])
+        key++;
+    lose_home_group_after_move(&disaster, disaster.owners[key]);
+    recover(&disaster, true, 0, "Shard 0 has lost these keys: database 0, slots ");
+    test_close(&disaster.site.test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -573,6 +591,7 @@ int main(void)
         cmocka_unit_test(a_shard_that_waits_for_a_silent_node_is_a_finding),
         cmocka_unit_test(the_listing_names_the_transactions_that_wait_for_a_lost_shard),
         cmocka_unit_test(a_recovery_opens_a_database_that_only_the_home_group_should_have),
+        cmocka_unit_test(a_recovery_reports_the_keys_of_a_lost_home_group),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

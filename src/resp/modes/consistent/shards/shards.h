@@ -77,6 +77,8 @@ typedef struct cake__holdings {
     uint64_t unsettled_ms;      /* This node leads the shard, which has this mark (shard_state.h), unless it is 0. */
     uint64_t noticed_ns;        /* The node has noticed that mark at this time. */
     bool is_settling;           /* CAKE__VERB_SETTLE is in flight. */
+    uint64_t gone_ns;           /* A recovery has last found no intact replica at this time. */
+    uint64_t gone_group_id;     /* The node knew this ID of the group then. */
     uint64_t listed_ns;         /* A recovery has last reported the lost buckets at this time. */
     cake__buf_t transactions;   /* The shard has last responded to CAKE__VERB_LIST_TRANSACTIONS with this data. */
 } cake__holdings_t;
