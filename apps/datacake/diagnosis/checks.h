@@ -22,8 +22,8 @@ void check_shards(const survey_t *survey, findings_t *findings);
 /* Checks the flags and the versions of the nodes. */
 void check_deployment(const survey_t *survey, findings_t *findings);
 
-/* If a node is down, hung or full, adds the member "outage" to the diagnosis, and marks the findings of that outage.
- * Returns false if the process is out of memory. */
+/* If a node is down, hung or full or has a wrong clock, adds the member "outage" to the diagnosis, and marks the
+ * findings of that outage. Returns false if the process is out of memory. */
 bool add_outage(json_t *diagnosis);
 
 #endif

@@ -220,6 +220,28 @@ static void blocked_moves_old_locks_and_large_shards_are_reported(void **state)
            "Shard 1 cannot move buckets to shard 2, because the target has no majority.");
 }
 
+/* Returns a digit for each of the two findings, which is 1 if the finding belongs to the outage. */
+static const char *fold(const char *cause, const char *check, const char *message, const char *action)
+{
+    static char digits[3];
+    json_t *diagnosis = json_pack("{s:[{s:s,s:s,s:[i],s:s},{s:s,s:s,s:[i],s:s,s:s}]}", "findings", "check", cause,
+                                  "severity", "critical", "nodes", 3, "action", "remedy", "check", check, "severity",
+                                  "critical", "nodes", 3, "message", message, "action", action);
+    assert_true(add_outage(diagnosis));
+    for (size_t i = 0; i < 2; i++)
+        digits[i] = is_so(json_array_get(json_object_get(diagnosis, "findings"), i), "is_of_outage") ? '1' : '0';
+    json_decref(diagnosis);
+    return digits;
+}
+
+static void an_outage_takes_only_the_findings_that_its_cause_explains(void **state)
+{
+    assert_string_equal(fold("clock_wrong", "node_not_ready", "the clock is ahead", "Fix the cause."), "11");
+    assert_string_equal(fold("clock_wrong", "node_not_ready", "the node is joining", "Fix the cause."), "10");
+    assert_string_equal(fold("clock_wrong", "keyspace_closed", "closed", "run: datacake recover"), "10");
+    assert_string_equal(fold("node_down", "group_no_leader", "no leader", "An election takes a few seconds."), "11");
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -239,6 +261,7 @@ int main(void)
         cmocka_unit_test(blocked_moves_old_locks_and_large_shards_are_reported),
         cmocka_unit_test(a_long_list_of_nodes_is_shortened),
         cmocka_unit_test(nodes_are_named_in_the_order_of_their_ids),
+        cmocka_unit_test(an_outage_takes_only_the_findings_that_its_cause_explains),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

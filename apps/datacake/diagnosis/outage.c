@@ -1,5 +1,5 @@
-/* outage.c combines the nodes that are down, hung or full, and the findings that follow from that cause, into one
- * outage. */
+/* outage.c combines the nodes that are down, hung or full or have a wrong clock, and the findings that follow from that
+ * cause, into one outage. */
 #include "diagnosis/checks.h"
 
 static bool has_check(const json_t *finding, const char *const *checks)
@@ -57,22 +57,31 @@ static const char *choose_action(const json_t *findings, size_t down_count)
     return "Start the nodes, or repair their network. For each node that is permanently lost, run: datacake forget ID";
 }
 
-static bool is_of_full_disk(const json_t *finding, const json_t *nodes)
-{
-    static const char *const checks[] = {"log_unwritable", "disk_space", "shard_node_full", "group_replica_error",
-                                         NULL};
-    return has_check(finding, checks) && names_any(finding, nodes);
-}
-
 static bool is_check(const json_t *finding, const char *check)
 {
     return strcmp(text_of(finding, "check"), check) == 0;
 }
 
+/* A node can expect an election before it has noticed that the voters are down. */
+static bool follows_from(const json_t *cause, const json_t *finding, const json_t *nodes)
+{
+    static const char *const of_disk[] = {"log_unwritable", "disk_space", "shard_node_full", "group_replica_error",
+                                          NULL};
+    static const char *const of_clock[] = {"clock_skew", "node_not_ready", NULL};
+    if (is_check(cause, "clock_wrong"))
+        return has_check(finding, of_clock) && names_any(finding, nodes) &&
+               strstr(text_of(finding, "message"), "clock") != NULL;
+    if (is_consequence(finding, nodes))
+        return true;
+    if (is_check(cause, "disk_full"))
+        return has_check(finding, of_disk) && names_any(finding, nodes);
+    return is_check(finding, "group_no_leader") && strstr(text_of(finding, "action"), "An election") != NULL;
+}
+
 /* Returns the first finding with the gravest kind of cause, or NULL. */
 static json_t *find_cause(const json_t *findings)
 {
-    static const char *const causes[] = {"node_down", "node_unresponsive", "disk_full"};
+    static const char *const causes[] = {"node_down", "node_unresponsive", "disk_full", "clock_wrong"};
     for (size_t kind = 0; kind < sizeof causes / sizeof *causes; kind++) {
         for (size_t i = 0; i < json_array_size(findings); i++) {
             if (is_check(json_array_get(findings, i), causes[kind]))
@@ -98,13 +107,12 @@ bool add_outage(json_t *diagnosis)
     }
     json_array_foreach(findings, i, finding)
     {
-        if (!is_check(finding, check) && !is_consequence(finding, nodes) &&
-            !(is_check(cause, "disk_full") && is_of_full_disk(finding, nodes)))
+        if (!is_check(finding, check) && !follows_from(cause, finding, nodes))
             continue;
         is_complete &= json_object_set_new(finding, "is_of_outage", json_true()) == 0;
         severity = severity != NULL ? severity : text_of(finding, "severity");
     }
-    /* choose_action advises to start or remove nodes, which is wrong for a node that is hung or full. */
+    /* choose_action advises to start or remove nodes, which is wrong for a node that is running. */
     const char *action = !is_complete                   ? NULL
                          : is_check(cause, "node_down") ? choose_action(findings, json_array_size(nodes))
                                                         : text_of(cause, "action");
