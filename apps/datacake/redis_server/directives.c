@@ -1,10 +1,10 @@
 /* directives.c lists the directives of Redis 5 to 8 and of Valkey, except those that the table of settings names. */
 #include "redis_server/directives.h"
 
-#include "base/base.h"
 #include "datadir/settings/for_server.h"
 #include "resp/server/for_server.h"
 
+#include <assert.h>
 #include <fnmatch.h>
 #include <stddef.h>
 #include <strings.h>
@@ -161,7 +161,7 @@ static bool find_of_flag(const char *name, directive_t *out)
     for (const cake__flag_t *flag = cake__flags; flag->name != NULL; flag++) {
         if (flag->redis_form == CAKE__DIRECTIVE_OF_PORT)
             continue;
-        CAKE_ASSERT(setting < SETTING_COUNT);
+        assert(setting < SETTING_COUNT);
         *out = forms[flag->redis_form];
         out->name = flag->redis_names[0];
         out->setting = (setting_t)setting++;
@@ -174,7 +174,7 @@ static bool find_of_flag(const char *name, directive_t *out)
 
 bool directive_find(const char *name, directive_t *out)
 {
-    for (size_t i = 0; i < CAKE_COUNT_OF(directives); i++) {
+    for (size_t i = 0; i < sizeof directives / sizeof *directives; i++) {
         *out = directives[i];
         if (strcasecmp(name, out->name) == 0)
             return true;
@@ -183,7 +183,7 @@ bool directive_find(const char *name, directive_t *out)
         return true;
     bool is_known = cake__redis_find_setting(name) != NULL;
     *out = (directive_t){"", .kind = is_known ? DIRECTIVE_OF_PORT : DIRECTIVE_NO_EFFECT};
-    for (size_t i = 0; !is_known && i < CAKE_COUNT_OF(patterns_without_effect); i++)
+    for (size_t i = 0; !is_known && i < sizeof patterns_without_effect / sizeof *patterns_without_effect; i++)
         is_known = fnmatch(patterns_without_effect[i], name, FNM_CASEFOLD) == 0;
     return is_known;
 }
