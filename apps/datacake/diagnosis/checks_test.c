@@ -220,26 +220,31 @@ static void blocked_moves_old_locks_and_large_shards_are_reported(void **state)
            "Shard 1 cannot move buckets to shard 2, because the target has no majority.");
 }
 
-/* Returns a digit for each of the two findings, which is 1 if the finding belongs to the outage. */
-static const char *fold(const char *cause, const char *check, const char *message, const char *action)
+static json_t *finding_of(const char *check, const char *message, const char *action)
 {
-    static char digits[3];
-    json_t *diagnosis = json_pack("{s:[{s:s,s:s,s:[i],s:s},{s:s,s:s,s:[i],s:s,s:s}]}", "findings", "check", cause,
-                                  "severity", "critical", "nodes", 3, "action", "remedy", "check", check, "severity",
-                                  "critical", "nodes", 3, "message", message, "action", action);
+    return json_pack("{s:s,s:s,s:[i],s:s,s:s}", "check", check, "severity", "critical", "nodes", 3, "message", message,
+                     "action", action);
+}
+
+/* Returns whether the last finding belongs to the outage. The second one is optional. */
+static bool is_folded(const char *cause, json_t *second, json_t *last)
+{
+    json_t *diagnosis = json_pack("{s:[o,o*,o]}", "findings", finding_of(cause, "cause", "remedy"), second, last);
     assert_true(add_outage(diagnosis));
-    for (size_t i = 0; i < 2; i++)
-        digits[i] = is_so(json_array_get(json_object_get(diagnosis, "findings"), i), "is_of_outage") ? '1' : '0';
+    const bool is_of_outage = is_so(last, "is_of_outage");
     json_decref(diagnosis);
-    return digits;
+    return is_of_outage;
 }
 
 static void an_outage_takes_only_the_findings_that_its_cause_explains(void **state)
 {
-    assert_string_equal(fold("clock_wrong", "node_not_ready", "the clock is ahead", "Fix the cause."), "11");
-    assert_string_equal(fold("clock_wrong", "node_not_ready", "the node is joining", "Fix the cause."), "10");
-    assert_string_equal(fold("clock_wrong", "keyspace_closed", "closed", "run: datacake recover"), "10");
-    assert_string_equal(fold("node_down", "group_no_leader", "no leader", "An election takes a few seconds."), "11");
+    static const char election[] = "An election takes a few seconds.", recovery[] = "run: datacake recover";
+    assert_true(is_folded("clock_wrong", NULL, finding_of("node_not_ready", "the clock is ahead", "Fix the cause.")));
+    assert_false(is_folded("clock_wrong", NULL, finding_of("node_not_ready", "the node is joining", "Fix the cause.")));
+    assert_false(is_folded("clock_wrong", NULL, finding_of("keyspace_closed", "closed", recovery)));
+    assert_false(is_folded("node_down", NULL, finding_of("group_no_leader", "no leader", election)));
+    assert_true(is_folded("node_down", finding_of("no_quorum", "no majority", recovery),
+                          finding_of("group_no_leader", "no leader", election)));
 }
 
 int main(void)

@@ -62,8 +62,17 @@ static bool is_check(const json_t *finding, const char *check)
     return strcmp(text_of(finding, "check"), check) == 0;
 }
 
-/* A node can expect an election before it has noticed that the voters are down. */
-static bool follows_from(const json_t *cause, const json_t *finding, const json_t *nodes)
+static bool has_lost_majority(const json_t *findings, const json_t *nodes)
+{
+    for (size_t i = 0; i < json_array_size(findings); i++) {
+        if (is_consequence(json_array_get(findings, i), nodes) && advises_recovery(json_array_get(findings, i)))
+            return true;
+    }
+    return false;
+}
+
+/* A node can still expect an election while other nodes have noticed that a majority is down. */
+static bool follows_from(const json_t *cause, const json_t *finding, const json_t *nodes, bool lacks_majority)
 {
     static const char *const of_disk[] = {"log_unwritable", "disk_space", "shard_node_full", "group_replica_error",
                                           NULL};
@@ -75,7 +84,8 @@ static bool follows_from(const json_t *cause, const json_t *finding, const json_
         return true;
     if (is_check(cause, "disk_full"))
         return has_check(finding, of_disk) && names_any(finding, nodes);
-    return is_check(finding, "group_no_leader") && strstr(text_of(finding, "action"), "An election") != NULL;
+    return lacks_majority && is_check(finding, "group_no_leader") &&
+           strstr(text_of(finding, "action"), "An election") != NULL;
 }
 
 /* Returns the first finding with the gravest kind of cause, or NULL. */
@@ -105,9 +115,10 @@ bool add_outage(json_t *diagnosis)
         if (is_check(finding, check))
             is_complete &= json_array_extend(nodes, json_object_get(finding, "nodes")) == 0;
     }
+    const bool lacks_majority = has_lost_majority(findings, nodes);
     json_array_foreach(findings, i, finding)
     {
-        if (!is_check(finding, check) && !follows_from(cause, finding, nodes))
+        if (!is_check(finding, check) && !follows_from(cause, finding, nodes, lacks_majority))
             continue;
         is_complete &= json_object_set_new(finding, "is_of_outage", json_true()) == 0;
         severity = severity != NULL ? severity : text_of(finding, "severity");
