@@ -92,10 +92,18 @@ def restore_until(node, backup, text, flags=("--replace",)):
                 (upstream if source is connection else connection).sendall(before)
                 if found or not before:
                     return found + after
+
+        def resume(is_cut=False):
+            upstream.sendall(held)
+            if is_cut:
+                connection.shutdown(socket.SHUT_RDWR)
+            else:
+                relay(b"no such text")
         try:
             with listener.accept()[0] as connection:
+                listener.close()  # A second connection fails at once.
                 held = relay(text)
-                yield command, lambda: (upstream.sendall(held), relay(b"no such text"))
+                yield command, resume
             upstream.shutdown(socket.SHUT_WR)
             while upstream.recv(1 << 16):  # The node closes the connection after its last command.
                 pass
@@ -108,11 +116,14 @@ def test_a_repeated_restore_deletes_the_temporary_key_of_a_key_that_it_keeps(clu
     node = start(cluster, *REDIS, "--redis-db", "0=consistent", "--max-value-mib", "1")
     client, backup = Client(node), cluster.dir / "backup"
     assert client("RPUSH", "jobs", *(bytes([number]) * (512 << 10) for number in range(4))) == 4
+    assert client("PEXPIREAT", "jobs", FUTURE_MS) == 1
     succeed(node.run("backup", backup))
-    with restore_until(node, backup, b"LLEN"):
-        pass
-    assert client("DBSIZE") == 2
-    assert "kept 1 key" in succeed(node.run("restore", backup, "--db=0")) and client("KEYS", "*") == [b"jobs"]
+    with restore_until(node, backup, b"LLEN") as (command, resume):
+        wait_for("the temporary key", lambda: [client("PEXPIRETIME", key) for key in client("KEYS", "*")]
+                 == [FUTURE_MS, FUTURE_MS])
+        assert "kept 1 key" in succeed(node.run("restore", backup, "--db=0")) and client("KEYS", "*") == [b"jobs"]
+        resume()
+        assert command.wait() != 0, "the first restore has not replaced the key"
 
 
 def test_an_interrupted_replacement_leaves_a_whole_collection(cluster: Cluster) -> None:
@@ -169,6 +180,13 @@ def test_concurrent_restores_do_not_double_a_list(cluster: Cluster) -> None:
         assert command.wait() == 5
     assert "possibly incomplete: jobs" in node.run("restore", backup, "--db=0").err
 
+    # The first restore loses its connection after the second one has finished.
+    with restore_until(node, backup, b"RPUSH") as (command, resume):
+        succeed(node.run("restore", backup, "--db=0", "--replace"))
+        resume(is_cut=True)
+        assert command.wait() != 0
+    assert "possibly incomplete: jobs" in node.run("restore", backup, "--db=0").err
+
 
 def test_a_restore_reports_an_incomplete_collection_that_its_backup_lacks(cluster: Cluster) -> None:
     node = start(cluster, *REDIS, "--redis-db", "0=data")
@@ -215,7 +233,17 @@ def test_a_user_without_rights_for_the_journal_can_restore(cluster: Cluster) -> 
     node.flags = (*node.flags, "--users", str(users))
     node.start()
     result = node.run("restore", backup, "--db=0", *logins)
-    assert "restored 1 key" in succeed(result) and "may not use the registers of keyspace" in result.err
+    assert "restored 1 key" in succeed(result) and "the user may not use them" in result.err
+
+
+def test_a_restore_works_while_the_registers_have_no_majority(cluster: Cluster) -> None:
+    nodes, backup = cluster.of(3, "--acceptors", "manual"), cluster.dir / "backup"
+    assert nodes[0].ask("PUT", "/maps/shop/cart/item?consistency=all", b"saved").status == 200
+    wait_for("the choice of the voter", lambda: nodes[0].run("acceptors", "--set", "3").status == 0)
+    succeed(nodes[0].run("backup", backup))
+    nodes[2].stop()
+    result = nodes[0].run("restore", backup, "--keyspace", "shop", "--replace")
+    assert "restored 1 key" in succeed(result) and "are unavailable" in result.err
 
 
 if __name__ == "__main__":

@@ -17,7 +17,8 @@
 
 /* ---- The register ------------------------------------------------------------------------------------------------ */
 
-/* The statuses 403, 404 and 412 are no errors. Call response_free in any case. */
+/* A restore also works without the right to use registers, and while they have no majority. The statuses 404 and 412
+ * are no errors either. Call response_free in any case. */
 static int request(restore_journal_t *journal, const char *method, const char *query, const char *body,
                    response_t *response)
 {
@@ -29,17 +30,19 @@ static int request(restore_journal_t *journal, const char *method, const char *q
                                                                    : condition);
     const int err = client_request(journal->client, method, path, body, strlen(body), NULL, NULL, response);
     client_set_headers(journal->client, NULL);
-    journal->is_denied = err == 0 && response->status == 403;
+    journal->is_unusable =
+        err == 0 && (response->status == 403 || (response->status >= 500 && journal->inherited == NULL));
     const bool is_answered =
         err == 0 && (response->status == 200 || response->status == 404 || response->status == 412);
-    return is_answered || journal->is_denied ? 0
-                                             : client_fail(journal->destination->args, journal->client, err, response);
+    return is_answered || journal->is_unusable
+               ? 0
+               : client_fail(journal->destination->args, journal->client, err, response);
 }
 
 static int read_entries(restore_journal_t *journal)
 {
     response_t response = {0};
-    const int status = journal->is_denied ? 0 : request(journal, "GET", "", "", &response);
+    const int status = journal->is_unusable ? 0 : request(journal, "GET", "", "", &response);
     json_decref(journal->entries);
     journal->version = response.status == 200 ? response.version : 0;
     journal->entries =
@@ -61,7 +64,7 @@ static int store_entries(restore_journal_t *journal, unsigned attempt, bool *has
     const char *query = json_object_size(journal->entries) == 0 ? "?ttl=3600" : "";
     response_t response = {0};
     int status = text == NULL ? fail(args, EXIT_OTHER, "out of memory") : 0;
-    if (status == 0 && !journal->is_denied)
+    if (status == 0 && !journal->is_unusable)
         status = request(journal, "PUT", query, text, &response);
     *has_conflict = response.status == 412;
     response_free(&response);
@@ -141,6 +144,15 @@ static void report_key(restore_journal_t *journal, size_t index)
     journal->unfinished++;
 }
 
+static void warn_if_unusable(restore_journal_t *journal)
+{
+    if (journal->is_unusable && !journal->has_warned)
+        (void)fail(journal->destination->args, 0,
+                   "warning: the registers of keyspace " KEYSPACE " are unavailable, or the user may not use them, so "
+                   "an interrupted restore can leave a collection incomplete without notice");
+    journal->has_warned = journal->is_unusable;
+}
+
 typedef bool (*entry_fn)(restore_journal_t *journal, size_t index, const char *entry);
 
 /* Calls `visit` for each key that takes several writes. That function returns false if it has no memory. */
@@ -170,6 +182,7 @@ int journal_plan_batch(restore_journal_t *journal)
     if (!needs_journal(journal->destination))
         return 0;
     const int status = read_entries(journal);
+    warn_if_unusable(journal);
     return status != 0 ? status : visit_entries(journal, plan_entry);
 }
 
@@ -210,12 +223,17 @@ static bool claim_entry(restore_journal_t *journal, size_t index, const char *en
 static bool release_entry(restore_journal_t *journal, size_t index, const char *entry)
 {
     const char *owner = json_string_value(json_object_get(journal->entries, entry));
-    if (!is_written(journal->destination, index) || journal->is_denied)
+    if (!is_written(journal->destination, index) || journal->is_unusable)
         return true;
     if (owner != NULL && strcmp(owner, journal->owner) == 0)
         return json_object_del(journal->entries, entry) == 0;
     report_key(journal, index);
     return own_entry(journal, entry);
+}
+
+static bool keep_entry(restore_journal_t *journal, size_t index, const char *entry)
+{
+    return !is_written(journal->destination, index) || own_entry(journal, entry);
 }
 
 static int claim_batch(restore_journal_t *journal)
@@ -231,27 +249,39 @@ static int claim_batch(restore_journal_t *journal)
             return fail(destination->args, EXIT_OTHER, "another restore has begun to write these keys; " ONE_AT_A_TIME);
         status = status != 0 ? status : store_entries(journal, attempt, &has_conflict);
     }
-    if (status != 0 || !journal->is_denied || journal->has_warned)
-        return status;
-    journal->has_warned = true;
-    return fail(destination->args, 0,
-                "warning: the user may not use the registers of keyspace " KEYSPACE ", so an interrupted restore can "
-                "leave a collection incomplete without notice");
+    return status;
 }
 
-static int release_batch(restore_journal_t *journal)
+static int update_entries(restore_journal_t *journal, entry_fn update)
 {
     bool has_conflict = true;
     int status = 0;
     for (unsigned attempt = 1; status == 0 && has_conflict; attempt++) {
         status = read_entries(journal);
-        status = status != 0 ? status : visit_entries(journal, release_entry);
+        status = status != 0 ? status : visit_entries(journal, update);
         status = status != 0 ? status : store_entries(journal, attempt, &has_conflict);
     }
+    return status;
+}
+
+static int release_batch(restore_journal_t *journal)
+{
+    const int status = update_entries(journal, release_entry);
     if (status != 0 || journal->unfinished == 0)
         return status;
     return fail(journal->destination->args, EXIT_OTHER,
                 "another restore may have written these keys at the same time; delete them, and " ONE_AT_A_TIME);
+}
+
+/* Another restore may have taken over the entries and removed them, before the failed write has changed the keys. */
+static void abandon_batch(restore_journal_t *journal)
+{
+    const destination_t *destination = journal->destination;
+    for (size_t i = 0; i < destination->batch.count; i++) {
+        if (takes_several_writes(destination, i) && is_written(destination, i))
+            report_key(journal, i);
+    }
+    (void)update_entries(journal, keep_entry);
 }
 
 int journal_write_batch(restore_journal_t *journal)
@@ -261,10 +291,10 @@ int journal_write_batch(restore_journal_t *journal)
     int status = is_recorded ? claim_batch(journal) : destination_probe(destination);
     if (status != 0)
         return status;
+    if (is_recorded)
+        warn_if_unusable(journal);
     status = destination->ops->write(destination);
-    for (size_t i = 0; status != 0 && i < destination->batch.count; i++) {
-        if (takes_several_writes(destination, i) && is_written(destination, i))
-            report_key(journal, i);
-    }
+    if (status != 0 && is_recorded)
+        abandon_batch(journal);
     return status != 0 || !is_recorded ? status : release_batch(journal);
 }

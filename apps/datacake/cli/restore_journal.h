@@ -26,7 +26,7 @@ typedef struct restore_journal {
     json_t *inherited;   /* The register had these entries when this restore started. */
     json_t *unplanned;   /* The plan has not reached these inherited entries yet. */
     uint64_t unfinished; /* This many keys have been reported as possibly incomplete. */
-    bool is_denied;      /* The user may not use the register. */
+    bool is_unusable;    /* The user may not use the register, or it was unavailable at the start. */
     bool has_warned;
 } restore_journal_t;
 

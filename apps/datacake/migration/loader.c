@@ -4,6 +4,7 @@
 
 #include <datacake/redis.h>
 
+#include "common/clock.h"
 #include "redis_client/redis_types.h"
 
 #include <datacake/registers.h>
@@ -423,14 +424,18 @@ static void name_staged_key(text_t *staged, cake_slice_t name)
 }
 
 /* The temporary key is gone if the key has expired meanwhile. */
+static bool has_expired(const cake_rdb_record_t *key)
+{
+    return key->expires_ms != 0 && key->expires_ms <= wall_ms();
+}
+
 static bool on_renamed(void *arg, target_reply_t *answered)
 {
     loader_t *loader = arg;
     const redisReply *reply = answered->reply;
     loader->kept += reply->type == REDIS_REPLY_INTEGER && reply->integer == 0;
-    const bool has_expired = loader->key->expires_ms != 0 && reply_has_code(reply, "ERR") &&
-                             strstr(reply_text(reply), "no such key") != NULL;
-    return has_expired || target_require_success(loader->target, answered);
+    const bool is_gone = reply_has_code(reply, "ERR") && strstr(reply_text(reply), "no such key") != NULL;
+    return (is_gone && has_expired(loader->key)) || target_require_success(loader->target, answered);
 }
 
 /* Later elements create the temporary key again after an eviction, and another restore may use the same name. */
@@ -441,7 +446,7 @@ static bool on_staged_length(void *arg, target_reply_t *answered)
     if (!target_require_success(loader->target, answered))
         return false;
     return (length <= loader->length && length + loader->expiring_fields >= loader->length) ||
-           (length == 0 && loader->key->expires_ms != 0) ||
+           (length == 0 && has_expired(loader->key)) ||
            problem_set(loader->target->problem, PROBLEM_FATAL,
                        "the temporary key %s has %llu of its %llu elements, because it was evicted or changed; raise "
                        "maxmemory, and run one restore at a time",
