@@ -291,7 +291,7 @@ static bool is_outdated(const cake__shard_t *shard)
     return false;
 }
 
-/* A new home group has opened its buckets by itself, while it settled. */
+/* A new home group has opened its buckets automatically, while it settled. */
 static bool has_replaced_home(const cake__shard_t *shard, const cake__operation_t *operation)
 {
     return shard->number == CAKE__HOME && shard->holdings.gone_ns >= operation->started_ns &&
