@@ -126,10 +126,15 @@ static void check_body(cake__trial_t *trial, const cake__asked_t *asked, cake_sl
                         (unsigned long long)asked->number);
 }
 
+/* The time covers the setup of a connection, and the transfer of a large body. */
+static uint64_t network_ns(const cake__trial_t *trial)
+{
+    return 16 * trial->plan.latency_max_ns;
+}
+
 static bool is_expected(const cake__trial_t *trial, const cake__asked_t *asked, int err)
 {
-    /* The margin covers the setup of a connection, and the transfer of a large body. */
-    const uint64_t needed_ns = asked->what * CAKE_NS_PER_MS + 16 * trial->plan.latency_max_ns;
+    const uint64_t needed_ns = asked->what * CAKE_NS_PER_MS + network_ns(trial);
     const cake__needs_t needs = cake__needs_of_call(asked->from, asked->asked_ns, asked->to);
     switch (err) {
     case CAKE_ETIMEDOUT:
@@ -176,7 +181,8 @@ static void on_reply(cake_reply_t *reply, void *arg)
     if (err == 0)
         check_body(trial, asked, cake_reply_body(reply));
     else if (!is_expected(trial, asked, err))
-        cake__violation(trial, "calls", "call %llu failed unexpectedly with %s", (unsigned long long)asked->number,
+        cake__violation(trial, "calls", "call %llu with a timeout of %u ms failed unexpectedly with %s",
+                        (unsigned long long)asked->number, (unsigned)asked->timeout_ms,
                         cake_err_name(err));
     cake_reply_free(reply);
 }
@@ -196,6 +202,8 @@ static cake__asked_t *new_asked(cake__trial_t *trial, cake__trial_node_t *node)
     asked->to = trial->nodes[cake__below(trial, CAKE__TRIAL_DRAW_CALLS, trial->node_count)]->id;
     asked->kind = (kind_t)cake__below(trial, CAKE__TRIAL_DRAW_CALLS, KIND_COUNT);
     asked->timeout_ms = 200 + (uint32_t)cake__below(trial, CAKE__TRIAL_DRAW_CALLS, 5000);
+    if (asked->kind != LATE) /* Only a late reply may miss its timeout without a fault. */
+        asked->timeout_ms = (uint32_t)cake__max_u64(asked->timeout_ms, network_ns(trial) / CAKE_NS_PER_MS);
     asked->what = (uint32_t)cake__below(trial, CAKE__TRIAL_DRAW_CALLS, 3000);
     if (asked->kind == FAILURE)
         asked->what = errors[asked->what % CAKE_COUNT_OF(errors)];
