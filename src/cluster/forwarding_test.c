@@ -206,21 +206,64 @@ static void a_local_write_waits_for_a_forwarded_write_to_its_key(void **state)
     voting_close(&voting);
 }
 
+static void start_split_put(voting_t *voting, const char *key, const char *value, int *err)
+{
+    const cake_edit_t edits[] = {{.key = cake_key_str(key), .value = value, .len = strlen(value)},
+                                 {.key = cake_key_str("another slot")}};
+    const cake_write_options_t options = {.size = sizeof options, .level = CAKE_NONE, .may_split = true};
+    *err = PENDING;
+    assert_int_equal(cake_store_write_async(store_at(voting, ORIGIN), "ks", edits, 2, &options, note_error, err), 0);
+}
+
+/* The origin is a voter, and a write to another key has begun on its hung disk. */
+static void open_with_hung_origin(voting_t *voting, refusing_t *disk, int *blocker)
+{
+    open_without_planner(voting);
+    crash(voting, ORIGIN);
+    refuse_documents(voting->cluster.members[ORIGIN].storage, disk, 0);
+    disk->ops.flags &= ~CAKE_STORAGE_INLINE;
+    cluster_start(&voting->cluster, ORIGIN);
+    impose(voting, "1234", CAKE__SHARD_STABLE, "14", "", "");
+    pass_ms(voting, 10000);
+    cake__host_hang_disk(host_of(voting, ORIGIN), true);
+    start_split_put(voting, "other", "value", blocker);
+    pass_ms(voting, 10);
+}
+
+/* The origin serves the part of a split write like a forwarded write, and the later write as a local one. */
+static void follow_split_write(bool moves_shard)
+{
+    voting_t voting = {0};
+    int blocker, first, second;
+    refusing_t disk;
+    open_with_hung_origin(&voting, &disk, &blocker);
+    start_split_put(&voting, "key", "first", &first);
+    pass_ms(&voting, moves_shard ? 2500 : 10);
+    if (moves_shard)
+        impose(&voting, "1234", CAKE__SHARD_STABLE, "1", "", "4");
+    start_put(&voting, "key", "second", &second);
+    pass_ms(&voting, 10);
+    const cake_hlc_t leap = cake_hlc_from_parts(cake__world_wall_ms(voting.cluster.world) + 10000, 0);
+    assert_int_equal(cake_node_observe(voting.cluster.members[ORIGIN].node, leap), 0);
+    cake__host_hang_disk(host_of(&voting, ORIGIN), false);
+    pass_ms(&voting, 5000);
+    assert_true((first == 0 || moves_shard) && second == 0);
+    assert_text(&voting.cluster, 1, "key", "second");
+    voting_close(&voting);
+}
+
+static void a_split_write_on_its_origin_needs_no_limit_for_its_timestamps(void **state)
+{
+    follow_split_write(false);
+    follow_split_write(true);
+}
+
 static void a_forwarded_write_waits_for_the_disk_of_a_former_replica(void **state)
 {
     voting_t voting = {0};
     int blocker, first, second;
     refusing_t disk;
-    open_without_planner(&voting);
-    crash(&voting, ORIGIN);
-    refuse_documents(voting.cluster.members[ORIGIN].storage, &disk, 0);
-    disk.ops.flags &= ~CAKE_STORAGE_INLINE;
-    cluster_start(&voting.cluster, ORIGIN);
-    impose(&voting, "1234", CAKE__SHARD_STABLE, "14", "", "");
-    pass_ms(&voting, 10000);
-    cake__host_hang_disk(host_of(&voting, ORIGIN), true);
-    start_put(&voting, "other", "value", &blocker);
-    pass_ms(&voting, 10);
+    open_with_hung_origin(&voting, &disk, &blocker);
     start_put(&voting, "key", "first", &first);
     pass_ms(&voting, 10);
     impose(&voting, "1234", CAKE__SHARD_STABLE, "1", "", "4");
@@ -392,6 +435,7 @@ int main(void)
         cmocka_unit_test(a_refused_write_waits_for_the_reply_to_a_later_one),
         cmocka_unit_test(a_write_does_not_follow_one_that_has_passed_its_limit),
         cmocka_unit_test(a_write_that_is_close_to_its_limit_is_not_overtaken),
+        cmocka_unit_test(a_split_write_on_its_origin_needs_no_limit_for_its_timestamps),
         cmocka_unit_test(a_voter_that_has_closed_a_part_counts_as_stopping),
         cmocka_unit_test(a_local_write_waits_for_a_forwarded_write_to_its_key),
         cmocka_unit_test(a_forwarded_write_waits_for_the_disk_of_a_former_replica),
