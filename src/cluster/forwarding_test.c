@@ -148,6 +148,29 @@ static void a_write_does_not_follow_one_that_has_passed_its_limit(void **state)
 }
 
 /* The voter's clock leaves the first write less room than its timestamps need. One of the offsets hits that limit. */
+/* A node that returns from a partition spreads suspicions of healthy nodes. */
+static void a_suspicion_alone_lets_no_write_pass(void **state)
+{
+    voting_t voting = {0};
+    holding_t holding = {.arrivals = 1};
+    int first, second;
+    open_with_voters(&voting, "12");
+    for (int id = 1; id <= 2; id++)
+        cake__forward_handle(store_at(&voting, id), CAKE__FORWARD_WRITE, hold_second_and_third, &holding);
+    start_put(&voting, "key", "first", &first);
+    pass_ms(&voting, 20);
+    cake_store_t *voter = holding.held[0]->shard->store;
+    holding.arrivals = 3;
+    cake__peer_find(store_at(&voting, ORIGIN), voter->node->id)->status = CAKE_SUSPECT;
+    start_put(&voting, "key", "second", &second);
+    pass_ms(&voting, 20);
+    assert_int_equal(cake__store_run(voter, refuse_held, holding.held[0]), 0);
+    pass_ms(&voting, 1000);
+    assert_true(first == 0 && second == 0);
+    assert_text(&voting.cluster, 1, "key", "second");
+    voting_close(&voting);
+}
+
 static void a_write_that_is_close_to_its_limit_is_not_overtaken(void **state)
 {
     for (uint64_t offset_ms = 2000; offset_ms <= 2003; offset_ms++) {
@@ -434,6 +457,7 @@ int main(void)
         cmocka_unit_test(a_refused_write_never_replaces_a_later_one),
         cmocka_unit_test(a_refused_write_waits_for_the_reply_to_a_later_one),
         cmocka_unit_test(a_write_does_not_follow_one_that_has_passed_its_limit),
+        cmocka_unit_test(a_suspicion_alone_lets_no_write_pass),
         cmocka_unit_test(a_write_that_is_close_to_its_limit_is_not_overtaken),
         cmocka_unit_test(a_split_write_on_its_origin_needs_no_limit_for_its_timestamps),
         cmocka_unit_test(a_voter_that_has_closed_a_part_counts_as_stopping),

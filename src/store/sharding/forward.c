@@ -342,6 +342,7 @@ static uint64_t mark_as_sent(request_t *request)
     }
     request->attempt++;
     request->is_sent = true;
+    request->sent_ns = now_ns;
     request->stamp_limit =
         request->spec.is_repeatable ? UINT64_MAX : clock_now(store) + cake_hlc_from_parts(left_ms, 0);
     return left_ms;
@@ -564,12 +565,12 @@ static void recall_requests(message_t *message, bool is_undelivered, bool is_ref
 
 /* The origin ignores a reply that arrives twice, so the replies of a failed message get a second attempt. That attempt
  * uses a new connection if the old one has broken. */
-static void release_replies(message_t *message, bool has_failed)
+static void release_replies(message_t *message, bool is_lost)
 {
     cake_store_t *store = message->peer->store;
     while (!cake__list_is_empty(&message->replies)) {
         reply_t *reply = CAKE_CONTAINER_OF(message->replies.next, reply_t, link);
-        if (!has_failed || reply->is_repeated || store->state != CAKE__STORE_RUNNING) {
+        if (!is_lost || reply->is_repeated || store->state != CAKE__STORE_RUNNING) {
             cake__forward_free_reply(store, &reply->link);
             continue;
         }

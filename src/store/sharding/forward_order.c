@@ -14,6 +14,8 @@
 #include "store/sharding/forward_private.h"
 #include "store/writing/write.h"
 
+#define SUSPECT_REPLY_MS 250u
+
 static cake__map_t *last_tickets(const cake__store_shard_t *shard)
 {
     return &forwarding_of(shard->store)->last_tickets;
@@ -136,12 +138,14 @@ static cake_hlc_t furthest_leap(const cake_store_t *store)
     return cake_hlc_from_parts(cake__wall_ms(store->env) + leap_ms, 0);
 }
 
+/* A write that has been passed fails if its voter refuses it. A suspicion can be wrong, so that voter gets some time. */
 static bool may_pass(const request_t *earlier)
 {
     const cake__peer_t *peer = earlier->peer;
-    return earlier->is_sent && peer != NULL &&
-           (earlier->is_in_doubt || is_unwell(peer) || !cake__peer_is_there(peer)) &&
-           earlier->stamp_limit <= furthest_leap(peer->store);
+    if (!earlier->is_sent || peer == NULL || earlier->stamp_limit > furthest_leap(peer->store))
+        return false;
+    const bool is_overdue = cake__now_ns(peer->store->env) >= earlier->sent_ns + SUSPECT_REPLY_MS * CAKE_NS_PER_MS;
+    return earlier->is_in_doubt || has_failed(peer) || !cake__peer_is_there(peer) || (is_unwell(peer) && is_overdue);
 }
 
 bool cake__tickets_pass_failed(request_t *request)

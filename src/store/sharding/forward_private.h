@@ -46,6 +46,7 @@ typedef struct request {
     bool is_in_doubt;   /* The message with the write has failed, but may have arrived. */
     bool is_started;    /* The voter has confirmed that the write has its place in the voter's order. */
     uint64_t message;   /* The request has left in this message to the peer. */
+    uint64_t sent_ns;
     cake_hlc_t stamp_limit;
     uint64_t epoch;          /* The next three sets refer to the layout of this epoch. */
     cake__members_t tried;   /* These voters have refused the request, or have been too slow. */
@@ -93,9 +94,14 @@ static inline bool is_near_limit(const cake_store_t *store, cake_hlc_t limit)
     return clock_now(store) + cake_hlc_from_parts(1, 0) >= limit;
 }
 
+static inline bool has_failed(const cake__peer_t *peer)
+{
+    return peer->sharding.failed_ns > peer->heard_ns || !peer->has_store;
+}
+
 static inline bool is_unwell(const cake__peer_t *peer)
 {
-    return peer->sharding.failed_ns > peer->heard_ns || peer->status == CAKE_SUSPECT || !peer->has_store;
+    return has_failed(peer) || peer->status == CAKE_SUSPECT;
 }
 
 static inline bool is_queued(const request_t *request)
