@@ -253,32 +253,24 @@ static void open_with_hung_origin(voting_t *voting, refusing_t *disk, int *block
     pass_ms(voting, 10);
 }
 
-/* The origin serves the part of a split write like a forwarded write, and the later write as a local one. */
-static void follow_split_write(bool moves_shard)
+/* The origin serves the part of a split write like a forwarded write, and so with a limit for its timestamps. */
+static void a_local_write_does_not_overtake_a_split_write_after_a_leap(void **state)
 {
     voting_t voting = {0};
     int blocker, first, second;
     refusing_t disk;
     open_with_hung_origin(&voting, &disk, &blocker);
     start_split_put(&voting, "key", "first", &first);
-    pass_ms(&voting, moves_shard ? 2500 : 10);
-    if (moves_shard)
-        impose(&voting, "1234", CAKE__SHARD_STABLE, "1", "", "4");
+    pass_ms(&voting, 10);
     start_put(&voting, "key", "second", &second);
     pass_ms(&voting, 10);
     const cake_hlc_t leap = cake_hlc_from_parts(cake__world_wall_ms(voting.cluster.world) + 10000, 0);
     assert_int_equal(cake_node_observe(voting.cluster.members[ORIGIN].node, leap), 0);
     cake__host_hang_disk(host_of(&voting, ORIGIN), false);
     pass_ms(&voting, 5000);
-    assert_true((first == 0 || moves_shard) && second == 0);
+    assert_true(first == 0 && second == 0);
     assert_text(&voting.cluster, 1, "key", "second");
     voting_close(&voting);
-}
-
-static void a_split_write_on_its_origin_needs_no_limit_for_its_timestamps(void **state)
-{
-    follow_split_write(false);
-    follow_split_write(true);
 }
 
 static void a_forwarded_write_waits_for_the_disk_of_a_former_replica(void **state)
@@ -459,7 +451,7 @@ int main(void)
         cmocka_unit_test(a_write_does_not_follow_one_that_has_passed_its_limit),
         cmocka_unit_test(a_suspicion_alone_lets_no_write_pass),
         cmocka_unit_test(a_write_that_is_close_to_its_limit_is_not_overtaken),
-        cmocka_unit_test(a_split_write_on_its_origin_needs_no_limit_for_its_timestamps),
+        cmocka_unit_test(a_local_write_does_not_overtake_a_split_write_after_a_leap),
         cmocka_unit_test(a_voter_that_has_closed_a_part_counts_as_stopping),
         cmocka_unit_test(a_local_write_waits_for_a_forwarded_write_to_its_key),
         cmocka_unit_test(a_forwarded_write_waits_for_the_disk_of_a_former_replica),

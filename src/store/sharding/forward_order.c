@@ -162,12 +162,12 @@ bool cake__tickets_pass_failed(request_t *request)
     return false;
 }
 
+/* A local write has no limit for its timestamps. It would therefore still run after a leap of the clock, which makes
+ * even this node refuse its own forwarded write. */
 bool cake__shard_admit_write(cake__store_shard_t *shard, unsigned slot)
 {
-    ticket_t *last = cake__map_get_u64(last_tickets(shard), key_of(shard, slot));
-    if (last != NULL && (last->request->peer != NULL || !may_run(last->request) || starts_late(last->request)))
+    if (cake__map_get_u64(last_tickets(shard), key_of(shard, slot)) != NULL)
         return false;
-    overtake(last);
     shard->may_have_staged = true;
     return true;
 }

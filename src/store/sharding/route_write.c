@@ -253,17 +253,13 @@ static void on_plain_write(const cake_result_t *result, void *arg)
         cake__reply_with_result(result, arg);
 }
 
-/* The write begins immediately, so that a later local write cannot overtake it. This node's own write needs no limit
- * for the same reason. A leap of the clock would otherwise fail it, after a local write has followed it. */
+/* The write begins immediately, so that a later local write cannot overtake it. */
 static int start_write(cake__forwarded_t *request)
 {
     cake_store_t *store = request->shard->store;
     cake__reader_t reader = cake__reader(request->body.data, request->body.len);
-    const bool is_own = request->origin == store->node->id;
-    cake__transaction_t transaction = {.options.timeout_ms = request->timeout_ms,
-                                       .stamp_limit = is_own ? UINT64_MAX : request->stamp_limit,
-                                       .is_immediate = true};
-    request->shard->may_have_staged |= is_own;
+    cake__transaction_t transaction = {
+        .options.timeout_ms = request->timeout_ms, .stamp_limit = request->stamp_limit, .is_immediate = true};
     transaction.options.level =
         cake__forwarded_level(request, (cake_consistency_t)(cake__get_u8(&reader) % (CAKE_ALL + 1)));
     transaction.is_drop = cake__get_u8(&reader) != 0;
