@@ -39,6 +39,17 @@ static bool is_late_retry(const cake__wish_t *wish)
            cake__world_now_ns(wish->history->trial->world) - wish->began_ns >= RETRY_MS * CAKE_NS_PER_MS;
 }
 
+/* An idempotency key has the time of the clock that has made it, and a register measures its age by the fastest one. */
+static bool has_old_key(const cake__wish_t *wish)
+{
+    const cake__trial_t *trial = wish->history->trial;
+    for (uint32_t i = 0; wish->request.id != NULL && i < trial->node_count; i++) {
+        if (cake__wall_ms(cake__host_env(trial->nodes[i]->host)) >= cake__load_be(wish->id, 6) + RETRY_MS)
+            return true;
+    }
+    return false;
+}
+
 /* A wait can report an unchanged version only after a majority has responded to its first read, which may follow the
  * earlier calls of its node. */
 static bool is_wait_too_short(const cake__wish_t *wish)
@@ -56,7 +67,8 @@ static bool is_explained(const cake__wish_t *wish, const cake__trial_node_t *nod
     case CAKE_EUNCERTAIN:
         return !cake__is_reading(wish) &&
                (cake__waive(trial, "error-on-late-retry", is_late_retry(wish)) || cake__excuse_unavailable(&needs) ||
-                (wish->try_count > 1 && cake__excuse_error(&needs, CAKE__BY_CLOCK))); /* The ID may seem old. */
+                (wish->try_count > 1 && cake__excuse_error(&needs, CAKE__BY_CLOCK)) || /* The ID may seem old. */
+                cake__waive(trial, "error-on-late-retry", has_old_key(wish)));
     case CAKE_ENOTENOUGHNODES:
         return cake__waive(trial, "error-on-short-wait", is_wait_too_short(wish)) || cake__excuse_unavailable(&needs);
     case CAKE_ECLOSED:
