@@ -182,8 +182,7 @@ static void on_reply(cake_reply_t *reply, void *arg)
         check_body(trial, asked, cake_reply_body(reply));
     else if (!is_expected(trial, asked, err))
         cake__violation(trial, "calls", "call %llu with a timeout of %u ms failed unexpectedly with %s",
-                        (unsigned long long)asked->number, (unsigned)asked->timeout_ms,
-                        cake_err_name(err));
+                        (unsigned long long)asked->number, (unsigned)asked->timeout_ms, cake_err_name(err));
     cake_reply_free(reply);
 }
 

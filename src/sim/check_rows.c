@@ -28,8 +28,10 @@ static void check_value(cake__disk_t *disk, const cake_write_t *write, uint32_t 
     const bool may_be_repeated = op->met_full_disk && !op->has_condition;
     if (op->first_stamp == 0 || (may_be_repeated && !cake__is_reissuer(write->dot.actor)))
         op->first_stamp = cake__max_u64(op->first_stamp, write->hlc - item * CAKE__STAMP_CLASSES);
+    if (cake__is_reissuer(write->dot.actor))
+        op->last_reissue = cake__max_u64(op->last_reissue, write->hlc);
     if (trial->shards != NULL && !may_be_repeated && op->first_stamp != write->hlc - item * CAKE__STAMP_CLASSES &&
-        !cake__is_reissuer(write->dot.actor))
+        write->hlc > op->last_reissue)
         cake__violation(trial, "forwarding", "node %u stored operation %u with a second timestamp, so it ran twice",
                         disk->node->id, *number);
 }

@@ -308,13 +308,14 @@ typedef struct cake__op {
     int err;
     uint64_t issued_ns, done_ns;
     cake_hlc_t timestamp;
-    cake_hlc_t expected;    /* with a condition */
-    uint32_t expected_op;   /* in scenes: that wrote what its client has seen */
-    cake_hlc_t first_stamp; /* of puts that a disk has: of the first document */
-    uint64_t lane_batches;  /* that its lane had written before */
-    cake_hlc_t node_floor;  /* the greatest stamp that the node's clients had got when it was asked */
-    cake_hlc_t key_floor;   /* of reads at a level: the greatest stamp that its majority had acknowledged */
-    cake__stamp_t seen;     /* what the disk of its node had when it was asked */
+    cake_hlc_t expected;     /* with a condition */
+    uint32_t expected_op;    /* in scenes: that wrote what its client has seen */
+    cake_hlc_t first_stamp;  /* of puts that a disk has: of the first document */
+    cake_hlc_t last_reissue; /* A repair has written a value anew with this timestamp, which a restore keeps. */
+    uint64_t lane_batches;   /* that its lane had written before */
+    cake_hlc_t node_floor;   /* the greatest stamp that the node's clients had got when it was asked */
+    cake_hlc_t key_floor;    /* of reads at a level: the greatest stamp that its majority had acknowledged */
+    cake__stamp_t seen;      /* what the disk of its node had when it was asked */
     /* Any voter may run an operation on a shard, so the operation also notes what each of these disks had. */
     uint32_t disk_count;
     cake__stamp_t seen_by[];

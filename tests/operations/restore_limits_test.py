@@ -168,10 +168,10 @@ def test_concurrent_restores_do_not_double_a_list(cluster: Cluster) -> None:
     succeed(node.run("backup", backup))
     assert client("DEL", "jobs") == 1
     # The first restore has planned to create the list, and the second one is interrupted before its first write.
-    with restore_until(node, backup, b"EXISTS", flags=()) as (command, resume):
-        with restore_until(node, backup, b"RPUSH", flags=()):
-            resume()
-            assert command.wait() == 5 and client("LLEN", "jobs") == 0
+    with (restore_until(node, backup, b"EXISTS", flags=()) as (command, resume),
+          restore_until(node, backup, b"RPUSH", flags=())):
+        resume()
+        assert command.wait() == 5 and client("LLEN", "jobs") == 0
 
     # A restore takes over the key of another one that looks interrupted, but then continues.
     with restore_until(node, backup, b"RPUSH", flags=()) as (command, resume):

@@ -138,7 +138,7 @@ static cake_hlc_t furthest_leap(const cake_store_t *store)
     return cake_hlc_from_parts(cake__wall_ms(store->env) + leap_ms, 0);
 }
 
-/* A write that has been passed fails if its voter refuses it. A suspicion can be wrong, so that voter gets some time. */
+/* A write that has been passed fails if its voter refuses it. A suspicion can be wrong, so a suspect gets some time. */
 static bool may_pass(const request_t *earlier)
 {
     const cake__peer_t *peer = earlier->peer;
