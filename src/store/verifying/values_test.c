@@ -110,7 +110,7 @@ static void a_failed_read_starts_a_repair(void **state)
     cluster_close(&cluster);
 }
 
-static void a_repair_waits_for_a_replica_that_is_down(void **state)
+static void repair_after_outage(bool restarts)
 {
     cluster_t cluster = {0};
     rotting_t rotting;
@@ -120,14 +120,22 @@ static void a_repair_waits_for_a_replica_that_is_down(void **state)
     pass_time(&cluster, 20000);
     assert_int_equal(read_value(&cluster, 2, "k7"), CAKE_ECORRUPT);
     pass_time(&cluster, 20000);
-    cluster_crash(&cluster, 2);
-    cluster_start(&cluster, 2);
+    if (restarts) {
+        cluster_crash(&cluster, 2);
+        cluster_start(&cluster, 2);
+    }
     assert_int_equal(cake__store_damaged_documents(cluster.members[2].store), 1);
     cluster_start(&cluster, 1);
     pass_time(&cluster, 20000);
     assert_int_equal(cake__store_damaged_documents(cluster.members[2].store), 0);
     assert_int_equal(read_value(&cluster, 2, "k7"), 0);
     cluster_close(&cluster);
+}
+
+static void a_repair_waits_for_a_replica_that_is_down(void **state)
+{
+    repair_after_outage(false);
+    repair_after_outage(true);
 }
 
 static void only_a_verification_gives_up_the_last_copy(void **state)
