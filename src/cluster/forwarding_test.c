@@ -147,7 +147,6 @@ static void a_write_does_not_follow_one_that_has_passed_its_limit(void **state)
     voting_close(&voting);
 }
 
-/* The voter's clock leaves the first write less room than its timestamps need. One of the offsets hits that limit. */
 /* A node that returns from a partition spreads suspicions of healthy nodes. */
 static void a_suspicion_alone_lets_no_write_pass(void **state)
 {
@@ -171,6 +170,7 @@ static void a_suspicion_alone_lets_no_write_pass(void **state)
     voting_close(&voting);
 }
 
+/* The voter's clock leaves the first write less room than its timestamps need. One of the offsets hits that limit. */
 static void a_write_that_is_close_to_its_limit_is_not_overtaken(void **state)
 {
     for (uint64_t offset_ms = 2000; offset_ms <= 2003; offset_ms++) {
@@ -198,7 +198,7 @@ static void a_write_that_is_close_to_its_limit_is_not_overtaken(void **state)
     }
 }
 
-/* A client would otherwise learn that the voter is misconfigured. */
+/* The write must fail with CAKE_ECLOSED, because a Redis client would see CAKE_EUNAVAILABLE as MISCONF. */
 static void a_voter_that_has_closed_a_part_counts_as_stopping(void **state)
 {
     voting_t voting = {0};
@@ -253,7 +253,7 @@ static void open_with_hung_origin(voting_t *voting, refusing_t *disk, int *block
     pass_ms(voting, 10);
 }
 
-/* The origin serves the part of a split write like a forwarded write, and so with a limit for its timestamps. */
+/* A write to several hash slots has an upper limit for its timestamps, even on the node that has received it. */
 static void a_local_write_does_not_overtake_a_split_write_after_a_leap(void **state)
 {
     voting_t voting = {0};

@@ -201,7 +201,7 @@ static cake__asked_t *new_asked(cake__trial_t *trial, cake__trial_node_t *node)
     asked->to = trial->nodes[cake__below(trial, CAKE__TRIAL_DRAW_CALLS, trial->node_count)]->id;
     asked->kind = (kind_t)cake__below(trial, CAKE__TRIAL_DRAW_CALLS, KIND_COUNT);
     asked->timeout_ms = 200 + (uint32_t)cake__below(trial, CAKE__TRIAL_DRAW_CALLS, 5000);
-    if (asked->kind != LATE) /* Only a late reply may miss its timeout without a fault. */
+    if (asked->kind != LATE) /* Without a fault, only a call whose handler delays its reply may time out. */
         asked->timeout_ms = (uint32_t)cake__max_u64(asked->timeout_ms, network_ns(trial) / CAKE_NS_PER_MS);
     asked->what = (uint32_t)cake__below(trial, CAKE__TRIAL_DRAW_CALLS, 3000);
     if (asked->kind == FAILURE)

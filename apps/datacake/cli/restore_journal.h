@@ -36,7 +36,7 @@ typedef struct restore_journal {
 int journal_open(restore_journal_t *journal, destination_t *destination, const char *target);
 void journal_close(restore_journal_t *journal);
 
-/* Names the unfinished keys of the probed batch that the restore would keep. */
+/* Prints the keys of the batch that this restore would skip, although another restore has not finished them. */
 int journal_plan_batch(restore_journal_t *journal);
 /* Fails if the restore would leave an unfinished key. If `has_all_keys` is true, so does a key outside the plan. */
 int journal_end_plan(restore_journal_t *journal, bool has_all_keys);

@@ -29,7 +29,7 @@ typedef enum cake__directive_form {
     CAKE__DIRECTIVE_WORD,
     CAKE__DIRECTIVE_NUMBER,
     CAKE__DIRECTIVE_BYTES, /* The directive counts bytes, and the flag counts MiB. */
-    CAKE__DIRECTIVE_WORDS  /* A repetition of the directive adds to its words. */
+    CAKE__DIRECTIVE_WORDS  /* The directive may be repeated, and its values are then concatenated. */
 } cake__directive_form_t;
 
 /* A flag: `--name value`, or `--name` alone if value is NULL. Tables of flags end with a NULL name.

@@ -7,7 +7,7 @@
 
 #define BACKOFF_MIN_MS  100u
 #define BACKOFF_MAX_MS  5000u
-#define JOINING_MAX_MS  800u /* A node serves no client until it has joined, so it pauses for at most this long. */
+#define JOINING_MAX_MS  800u /* A joining node retries sooner, because it serves no client until it has joined. */
 #define BUSY_MS         500u
 #define WAITS_MAX       20u                      /* for a writer that does not say that it has something */
 #define FAILURES_MAX    4u                       /* of a want in a row, which take some three seconds at least */
