@@ -1,8 +1,10 @@
 """Tests that the restore of a part destroys no live data when it cannot finish."""
 import contextlib
 import json
+import os
 import pathlib
 import select
+import signal
 import socket
 import subprocess
 import sys
@@ -73,7 +75,8 @@ def test_a_collection_with_too_large_a_value_is_not_cleared(cluster: Cluster) ->
 def start_restore(node, *words):
     """The command has the directory of the cluster as its TMPDIR."""
     return subprocess.Popen([DATACAKE, "restore", *words, "--http", f"127.0.0.1:{node.http}"], stdout=subprocess.DEVNULL,
-                            stderr=subprocess.DEVNULL, env={**ENVIRONMENT, "TMPDIR": str(node.cluster.dir)})
+                            stderr=subprocess.DEVNULL, env={**ENVIRONMENT, "TMPDIR": str(node.cluster.dir)},
+                            start_new_session=True)
 
 
 @contextlib.contextmanager
@@ -173,19 +176,39 @@ def test_concurrent_restores_do_not_double_a_list(cluster: Cluster) -> None:
         resume()
         assert command.wait() == 5 and client("LLEN", "jobs") == 0
 
-    # A restore takes over the key of another one that looks interrupted, but then continues.
-    with restore_until(node, backup, b"RPUSH", flags=()) as (command, resume):
-        succeed(node.run("restore", backup, "--db=0"))
-        resume()
-        assert command.wait() == 5
-    assert "possibly incomplete: jobs" in node.run("restore", backup, "--db=0").err
+    # No restore takes over the key of a stalled one, which may continue and then be killed.
+    with restore_until(node, backup, b"RPUSH"):
+        for flags in [], ["--replace"]:
+            refusal = node.run("restore", backup, "--db=0", *flags)
+            assert refusal.status == 5 and "still running" in refusal.err and client("LLEN", "jobs") == 0
+    unlock = refusal.err.split("run: datacake ")[1].split()
+    wait_for("the end", lambda: node.run("restore", backup, "--db=0", "--replace").status == 0)
 
-    # The first restore loses its connection after the second one has finished.
-    with restore_until(node, backup, b"RPUSH") as (command, resume):
-        succeed(node.run("restore", backup, "--db=0", "--replace"))
-        resume(is_cut=True)
-        assert command.wait() != 0
-    assert "possibly incomplete: jobs" in node.run("restore", backup, "--db=0").err
+    # An operator deletes the journal of a restore that looks killed, but then continues or loses its connection.
+    for is_cut in False, True:
+        assert client("DEL", "jobs") == 1
+        with restore_until(node, backup, b"RPUSH") as (command, resume):
+            succeed(node.run(*unlock))
+            succeed(node.run("restore", backup, "--db=0"))
+            resume(is_cut)
+            assert command.wait() != 0
+        assert "possibly incomplete: jobs" in node.run("restore", backup, "--db=0").err
+
+
+def test_only_a_restore_that_is_known_to_have_ended_loses_its_keys(cluster: Cluster) -> None:
+    node, backup = start(cluster, *REDIS, "--redis-db", "0=data"), cluster.dir / "backup"
+    assert Client(node)("RPUSH", "jobs", "first", "second") == 2
+    succeed(node.run("backup", backup))
+    replace = "restore", backup, "--db=0", "--replace"
+    with restore_until(node, backup, b"RPUSH") as (command, _):
+        journal = "/registers/datacake-restore/" + node.run(*replace).err.split()[-1]
+        (entry, owner), = json.loads(node.ask("GET", journal).body).items()
+        os.killpg(command.pid, signal.SIGKILL)
+    wait_for("the takeover", lambda: node.run(*replace).status == 0)
+    for other, status in ("0" * 16 + owner[16:], 5), ("", 0):  # The first owner is on another machine.
+        assert node.ask("PUT", journal, json.dumps({entry: other}).encode()).status == 200
+        assert node.run(*replace).status == status
+    assert Client(node)("LRANGE", "jobs", 0, -1) == [b"first", b"second"]
 
 
 def test_a_restore_reports_an_incomplete_collection_that_its_backup_lacks(cluster: Cluster) -> None:

@@ -6,13 +6,13 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include <openssl/rand.h>
 #include <xxhash.h>
 
 #define KEYSPACE       "datacake-restore"
 #define NAME_SHOWN_MAX 48u /* An entry has this many bytes of the key's name. */
 #define ENTRY_BYTES    (JOURNAL_ID_BYTES + 4 * NAME_SHOWN_MAX + sizeof "...")
 #define ATTEMPTS_MAX   100u /* Each conflict means that another restore has made progress. */
+#define ENDED          ""   /* This is the owner of the entries that a failed restore has left. */
 #define ONE_AT_A_TIME  "run one restore at a time"
 
 /* ---- The register ------------------------------------------------------------------------------------------------ */
@@ -31,7 +31,7 @@ static int request(restore_journal_t *journal, const char *method, const char *q
     const int err = client_request(journal->client, method, path, body, strlen(body), NULL, NULL, response);
     client_set_headers(journal->client, NULL);
     journal->is_unusable =
-        err == 0 && (response->status == 403 || (response->status >= 500 && journal->inherited == NULL));
+        err == 0 && (response->status == 403 || (response->status >= 500 && journal->unplanned == NULL));
     const bool is_answered =
         err == 0 && (response->status == 200 || response->status == 404 || response->status == 412);
     return is_answered || journal->is_unusable
@@ -76,19 +76,16 @@ static int store_entries(restore_journal_t *journal, unsigned attempt, bool *has
 
 int journal_open(restore_journal_t *journal, destination_t *destination, const char *target)
 {
-    unsigned long long id;
     *journal = (restore_journal_t){destination};
     if (!destination->merges)
         return 0;
-    if (RAND_bytes((unsigned char *)&id, sizeof id) != 1)
+    if (!owner_open(&journal->owner))
         return fail(destination->args, EXIT_OTHER, "cannot get random numbers from the system");
-    snprintf(journal->owner, sizeof journal->owner, "%016llx", id);
     snprintf(journal->key, sizeof journal->key, "%016llx", (unsigned long long)XXH64(target, strlen(target), 0));
     int status = client_from_args(destination->args, &journal->client);
     status = status != 0 ? status : read_entries(journal);
-    journal->inherited = json_copy(journal->entries);
     journal->unplanned = json_copy(journal->entries);
-    if (status == 0 && (journal->inherited == NULL || journal->unplanned == NULL))
+    if (status == 0 && journal->unplanned == NULL)
         return fail(destination->args, EXIT_OTHER, "out of memory");
     return status;
 }
@@ -97,7 +94,7 @@ void journal_close(restore_journal_t *journal)
 {
     client_close(journal->client);
     json_decref(journal->entries);
-    json_decref(journal->inherited);
+    owner_close(&journal->owner);
     json_decref(journal->unplanned);
 }
 
@@ -133,15 +130,18 @@ static bool needs_journal(const destination_t *destination)
     return false;
 }
 
-static bool is_written(const destination_t *destination, size_t index)
-{
-    return !destination->batch.keys[index].exists || destination->replaces;
-}
-
 static void report_key(restore_journal_t *journal, size_t index)
 {
     batch_print_key(stderr, "possibly incomplete:", &journal->destination->batch, index);
     journal->unfinished++;
+}
+
+static void report_if_blocked(restore_journal_t *journal, size_t index, const char *entry)
+{
+    const char *owner = json_string_value(json_object_get(journal->entries, entry));
+    const bool has_ended = owner != NULL && (strcmp(owner, ENDED) == 0 || owner_has_exited(&journal->owner, owner));
+    if (owner != NULL && !(has_ended && destination_writes(journal->destination, index)))
+        report_key(journal, index);
 }
 
 static void warn_if_unusable(restore_journal_t *journal)
@@ -171,8 +171,7 @@ static int visit_entries(restore_journal_t *journal, entry_fn visit)
 
 static bool plan_entry(restore_journal_t *journal, size_t index, const char *entry)
 {
-    if (!is_written(journal->destination, index) && json_object_get(journal->entries, entry) != NULL)
-        report_key(journal, index);
+    report_if_blocked(journal, index, entry);
     (void)json_object_del(journal->unplanned, entry);
     return true;
 }
@@ -205,60 +204,62 @@ int journal_end_plan(restore_journal_t *journal, bool has_all_keys)
 
 /* ---- The writes -------------------------------------------------------------------------------------------------- */
 
-static bool own_entry(restore_journal_t *journal, const char *entry)
+static bool set_owner(restore_journal_t *journal, size_t index, const char *entry, const char *owner)
 {
-    return json_object_set_new(journal->entries, entry, json_string(journal->owner)) == 0;
+    return !destination_writes(journal->destination, index) ||
+           json_object_set_new(journal->entries, entry, json_string(owner)) == 0;
 }
 
 static bool claim_entry(restore_journal_t *journal, size_t index, const char *entry)
 {
-    const json_t *owner = json_object_get(journal->entries, entry);
-    const bool writes = is_written(journal->destination, index);
-    if (owner != NULL && !(writes && json_equal(owner, json_object_get(journal->inherited, entry))))
-        report_key(journal, index);
-    return !writes || own_entry(journal, entry);
+    report_if_blocked(journal, index, entry);
+    return set_owner(journal, index, entry, journal->owner.id);
 }
 
-/* Another restore may have taken over the entry, and written the key too. The entry then stays, or returns. */
+static bool abandon_entry(restore_journal_t *journal, size_t index, const char *entry)
+{
+    return set_owner(journal, index, entry, ENDED);
+}
+
+/* If an operator has deleted the register, another restore may have written the key too. The entry then returns. */
 static bool release_entry(restore_journal_t *journal, size_t index, const char *entry)
 {
     const char *owner = json_string_value(json_object_get(journal->entries, entry));
-    if (!is_written(journal->destination, index) || journal->is_unusable)
+    if (!destination_writes(journal->destination, index) || journal->is_unusable)
         return true;
-    if (owner != NULL && strcmp(owner, journal->owner) == 0)
+    if (owner != NULL && strcmp(owner, journal->owner.id) == 0)
         return json_object_del(journal->entries, entry) == 0;
     report_key(journal, index);
-    return own_entry(journal, entry);
+    return abandon_entry(journal, index, entry);
 }
 
-static bool keep_entry(restore_journal_t *journal, size_t index, const char *entry)
+static int claim_entries(restore_journal_t *journal)
 {
-    return !is_written(journal->destination, index) || own_entry(journal, entry);
+    int status = destination_probe(journal->destination);
+    status = status != 0 ? status : visit_entries(journal, claim_entry);
+    if (status != 0 || journal->unfinished == 0)
+        return status;
+    return fail(journal->destination->args, EXIT_OTHER,
+                "another restore has begun to write these keys; " ONE_AT_A_TIME);
 }
 
-static int claim_batch(restore_journal_t *journal)
+static int release_entries(restore_journal_t *journal)
 {
-    destination_t *destination = journal->destination;
+    return visit_entries(journal, release_entry);
+}
+
+static int abandon_entries(restore_journal_t *journal)
+{
+    return visit_entries(journal, abandon_entry);
+}
+
+static int update_entries(restore_journal_t *journal, int (*update)(restore_journal_t *journal))
+{
     bool has_conflict = true;
     int status = 0;
     for (unsigned attempt = 1; status == 0 && has_conflict; attempt++) {
         status = read_entries(journal);
-        status = status != 0 ? status : destination_probe(destination);
-        status = status != 0 ? status : visit_entries(journal, claim_entry);
-        if (status == 0 && journal->unfinished > 0)
-            return fail(destination->args, EXIT_OTHER, "another restore has begun to write these keys; " ONE_AT_A_TIME);
-        status = status != 0 ? status : store_entries(journal, attempt, &has_conflict);
-    }
-    return status;
-}
-
-static int update_entries(restore_journal_t *journal, entry_fn update)
-{
-    bool has_conflict = true;
-    int status = 0;
-    for (unsigned attempt = 1; status == 0 && has_conflict; attempt++) {
-        status = read_entries(journal);
-        status = status != 0 ? status : visit_entries(journal, update);
+        status = status != 0 ? status : update(journal);
         status = status != 0 ? status : store_entries(journal, attempt, &has_conflict);
     }
     return status;
@@ -266,29 +267,28 @@ static int update_entries(restore_journal_t *journal, entry_fn update)
 
 static int release_batch(restore_journal_t *journal)
 {
-    const int status = update_entries(journal, release_entry);
+    const int status = update_entries(journal, release_entries);
     if (status != 0 || journal->unfinished == 0)
         return status;
     return fail(journal->destination->args, EXIT_OTHER,
                 "another restore may have written these keys at the same time; delete them, and " ONE_AT_A_TIME);
 }
 
-/* Another restore may have taken over the entries and removed them, before the failed write has changed the keys. */
 static void abandon_batch(restore_journal_t *journal)
 {
     const destination_t *destination = journal->destination;
     for (size_t i = 0; i < destination->batch.count; i++) {
-        if (takes_several_writes(destination, i) && is_written(destination, i))
+        if (takes_several_writes(destination, i) && destination_writes(destination, i))
             report_key(journal, i);
     }
-    (void)update_entries(journal, keep_entry);
+    (void)update_entries(journal, abandon_entries);
 }
 
 int journal_write_batch(restore_journal_t *journal)
 {
     destination_t *destination = journal->destination;
     const bool is_recorded = needs_journal(destination);
-    int status = is_recorded ? claim_batch(journal) : destination_probe(destination);
+    int status = is_recorded ? update_entries(journal, claim_entries) : destination_probe(destination);
     if (status != 0)
         return status;
     if (is_recorded)

@@ -8,10 +8,14 @@
  *
  * A restore reads the register, probes its keys, and claims them by compare-and-set. The claim therefore fails if
  * another restore has begun or finished a key since the probe. For that comparison, an empty register stays for an
- * hour. A restore takes over only the entries that existed at its start. */
+ * hour.
+ *
+ * A stalled restore may continue at any time, so another restore takes over an entry only if its owner has ended. A
+ * restore that fails replaces its ID with an empty string. restore_owner.h recognizes a restore that was killed. */
 #ifndef DATACAKE_APP_CLI_RESTORE_JOURNAL_H
 #define DATACAKE_APP_CLI_RESTORE_JOURNAL_H
 
+#include "cli/restore_owner.h"
 #include "migration/destination.h"
 
 #define JOURNAL_ID_BYTES 17u
@@ -19,12 +23,11 @@
 typedef struct restore_journal {
     destination_t *destination;
     client_t *client;
-    char key[JOURNAL_ID_BYTES];   /* This is the key of the register. */
-    char owner[JOURNAL_ID_BYTES]; /* This is the ID of this restore. */
-    json_t *entries;              /* The register had this value and this version at its latest read. */
+    char key[JOURNAL_ID_BYTES]; /* This is the key of the register. */
+    restore_owner_t owner;
+    json_t *entries; /* The register had this value and this version at its latest read. */
     uint64_t version;
-    json_t *inherited;   /* The register had these entries when this restore started. */
-    json_t *unplanned;   /* The plan has not reached these inherited entries yet. */
+    json_t *unplanned;   /* These entries existed at the start, and the plan has not reached them yet. */
     uint64_t unfinished; /* This many keys have been reported as possibly incomplete. */
     bool is_unusable;    /* The user may not use the register, or it was unavailable at the start. */
     bool has_warned;
@@ -36,7 +39,8 @@ typedef struct restore_journal {
 int journal_open(restore_journal_t *journal, destination_t *destination, const char *target);
 void journal_close(restore_journal_t *journal);
 
-/* Prints the keys of the batch that this restore would skip, although another restore has not finished them. */
+/* Prints the keys of the batch that this restore would skip, although another restore has not finished them, and
+ * the keys that another restore may still be writing. */
 int journal_plan_batch(restore_journal_t *journal);
 /* Fails if the restore would leave an unfinished key. If `has_all_keys` is true, so does a key outside the plan. */
 int journal_end_plan(restore_journal_t *journal, bool has_all_keys);

@@ -123,7 +123,7 @@ static int finish_batch(restore_t *restore)
         status = restore->is_writing ? write_batch(restore) : plan_batch(restore);
     for (size_t i = 0; status == 0 && i < batch->count; i++) {
         const bool exists = batch->keys[i].exists;
-        if (!restore->is_writing && (!exists || destination->replaces) &&
+        if (!restore->is_writing && destination_writes(destination, i) &&
             (shows_all || count_writes(restore) < SHOWN_MAX))
             batch_print_key(stdout, exists ? "replace" : "create", batch, i);
         ++*(exists ? &restore->existing : &restore->missing);

@@ -81,6 +81,12 @@ struct destination {
     uint64_t overtaken; /* Clients have created this many keys between the probe and the write, and have kept them. */
 };
 
+/* Returns whether the operation `write` writes this key of the probed batch. */
+static inline bool destination_writes(const destination_t *destination, size_t index)
+{
+    return !destination->batch.keys[index].exists || destination->replaces;
+}
+
 /* The caller passes *out to destination_close in any case. */
 int destination_open_database(const args_t *args, unsigned db, destination_t **out);
 int destination_open_keyspace(const args_t *args, const char *keyspace, bool has_registers, destination_t **out);

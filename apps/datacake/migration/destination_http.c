@@ -177,7 +177,7 @@ static int check_lines(destination_t *destination)
     const key_batch_t *batch = &destination->batch;
     for (size_t i = 0; i < batch->count; i++) {
         const batch_key_t *key = &batch->keys[i];
-        if (key->largest_len <= 1u << 20 || (key->exists && !destination->replaces))
+        if (key->largest_len <= 1u << 20 || !destination_writes(destination, i))
             continue;
         const int status = keyspace->value_max == 0 ? read_value_limit(keyspace) : 0;
         if (status != 0)
@@ -208,7 +208,7 @@ static int write_registers(destination_t *destination)
     for (size_t i = 0; status == 0 && i < batch->count; i++) {
         const register_copy_t copy = {keyspace->keyspace, batch_name(batch, i), value_of(batch, i),
                                       batch->keys[i].expires_ms};
-        if (!batch->keys[i].exists || destination->replaces)
+        if (destination_writes(destination, i))
             status = register_copy_put(destination->args, keyspace->client, &copy, destination->replaces);
         destination->overtaken += status == EXIT_CONFLICT;
         status = status == EXIT_CONFLICT ? 0 : status;
@@ -266,16 +266,15 @@ static int write_keys(keyspace_t *keyspace, size_t first, size_t end)
 {
     const key_batch_t *batch = &keyspace->base.batch;
     const line_kind_t kind = kind_of(&batch->keys[0]);
-    const bool replaces = keyspace->base.replaces;
     text_clear(&keyspace->body);
     for (size_t i = first; i < end; i++) {
-        if (!batch->keys[i].exists || replaces)
+        if (destination_writes(&keyspace->base, i))
             text_append(&keyspace->body, value_of(batch, i).data, value_of(batch, i).len);
     }
     for (size_t i = first; kind != LINE_DOCUMENT && i < end; i++) {
         const batch_key_t *key = &batch->keys[i];
         const line_t ttl = {.kind = kind, .key = batch_name(batch, i), .expires_ms = key->expires_ms, .is_end = true};
-        if (key->expires_ms != 0 && (!key->exists || replaces))
+        if (key->expires_ms != 0 && destination_writes(&keyspace->base, i))
             line_write_element(&keyspace->body, &ttl, 0);
     }
     if (keyspace->body.failed)

@@ -152,7 +152,7 @@ static int load_batch(database_t *database, bool writes)
         if ((err = cake_rdb_next(reader, &record)) != 0 || record.kind == CAKE_RDB_AUX)
             continue;
         const batch_key_t *key = &batch->keys[i++];
-        if (!key->exists || database->base.replaces)
+        if (destination_writes(&database->base, i - 1))
             err = writes ? write_key(database, key, reader, &record)
                          : loader_check(database->loader.target, reader, &record, &database->size);
         else if (may_be_staged(database, key) && writes)
