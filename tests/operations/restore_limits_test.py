@@ -143,7 +143,7 @@ def test_an_interrupted_replacement_leaves_a_whole_collection(cluster: Cluster) 
         command.kill()
         command.wait()
         scratch, = cluster.dir.glob("datacake-restore-*")
-        assert start_restore(node, backup, "--db=0").wait() == 5 and scratch.exists(), "the child is still writing"
+        assert start_restore(node, backup, "--db=0").wait() == 0 and scratch.exists(), "the child is still writing"
         resume()
     assert client("SMEMBERS", "cart") == [b"saved"]
     wait_for("the removal", lambda: start_restore(node, backup, "--db=0").wait() == 0 and not scratch.exists())

@@ -13,6 +13,7 @@
 #define ENTRY_BYTES    (JOURNAL_ID_BYTES + 4 * NAME_SHOWN_MAX + sizeof "...")
 #define ATTEMPTS_MAX   100u /* Each conflict means that another restore has made progress. */
 #define ENDED          ""   /* This is the owner of the entries that a failed restore has left. */
+#define WHOLE          " whole"
 #define ONE_AT_A_TIME  "run one restore at a time"
 
 /* ---- The register ------------------------------------------------------------------------------------------------ */
@@ -136,11 +137,23 @@ static void report_key(restore_journal_t *journal, size_t index)
     journal->unfinished++;
 }
 
+/* Returns NULL if the journal lacks the entry. */
+static const char *owner_of(const restore_journal_t *journal, const char *entry)
+{
+    return json_string_value(json_object_get(journal->entries, entry));
+}
+
+static bool may_be_fragment(const char *owner)
+{
+    return owner != NULL && strstr(owner, WHOLE) == NULL;
+}
+
 static void report_if_blocked(restore_journal_t *journal, size_t index, const char *entry)
 {
-    const char *owner = json_string_value(json_object_get(journal->entries, entry));
-    const bool has_ended = owner != NULL && (strcmp(owner, ENDED) == 0 || owner_has_exited(&journal->owner, owner));
-    if (owner != NULL && !(has_ended && destination_writes(journal->destination, index)))
+    const char *owner = owner_of(journal, entry);
+    if (destination_writes(journal->destination, index)
+            ? owner != NULL && strcmp(owner, ENDED) != 0 && !owner_has_exited(&journal->owner, owner)
+            : may_be_fragment(owner))
         report_key(journal, index);
 }
 
@@ -190,6 +203,8 @@ int journal_end_plan(restore_journal_t *journal, bool has_all_keys)
     void *at = has_all_keys ? json_object_iter(journal->unplanned) : NULL;
     for (; at != NULL; at = json_object_iter_next(journal->unplanned, at)) {
         const char *entry = json_object_iter_key(at);
+        if (!may_be_fragment(json_string_value(json_object_iter_value(at))))
+            continue;
         fprintf(stderr, "possibly incomplete:%s\n", entry + strcspn(entry, " "));
         journal->unfinished++;
     }
@@ -212,22 +227,32 @@ static bool set_owner(restore_journal_t *journal, size_t index, const char *entr
 
 static bool claim_entry(restore_journal_t *journal, size_t index, const char *entry)
 {
+    char owner[OWNER_ID_BYTES + sizeof WHOLE];
+    const bool is_whole =
+        journal->destination->batch.keys[index].is_atomic && !may_be_fragment(owner_of(journal, entry));
+    snprintf(owner, sizeof owner, "%s%s", journal->owner.id, is_whole ? WHOLE : "");
     report_if_blocked(journal, index, entry);
-    return set_owner(journal, index, entry, journal->owner.id);
+    return set_owner(journal, index, entry, owner);
+}
+
+static bool is_own(const restore_journal_t *journal, const char *owner)
+{
+    return owner != NULL && strncmp(owner, journal->owner.id, OWNER_ID_BYTES - 1) == 0;
 }
 
 static bool abandon_entry(restore_journal_t *journal, size_t index, const char *entry)
 {
+    if (is_own(journal, owner_of(journal, entry)) && !may_be_fragment(owner_of(journal, entry)))
+        return json_object_del(journal->entries, entry) == 0;
     return set_owner(journal, index, entry, ENDED);
 }
 
 /* If an operator has deleted the register, another restore may have written the key too. The entry then returns. */
 static bool release_entry(restore_journal_t *journal, size_t index, const char *entry)
 {
-    const char *owner = json_string_value(json_object_get(journal->entries, entry));
     if (!destination_writes(journal->destination, index) || journal->is_unusable)
         return true;
-    if (owner != NULL && strcmp(owner, journal->owner.id) == 0)
+    if (is_own(journal, owner_of(journal, entry)))
         return json_object_del(journal->entries, entry) == 0;
     report_key(journal, index);
     return abandon_entry(journal, index, entry);

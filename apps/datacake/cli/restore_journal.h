@@ -6,6 +6,8 @@
  *
  *   "HASH START_OF_THE_NAME": "ID OF THE RESTORE"
  *
+ * The word "whole" follows the ID if one transaction replaces an intact key, which other restores may therefore keep.
+ *
  * A restore reads the register, probes its keys, and claims them by compare-and-set. The claim therefore fails if
  * another restore has begun or finished a key since the probe. For that comparison, an empty register stays for an
  * hour.

@@ -19,7 +19,7 @@ typedef struct restore_owner {
 bool owner_open(restore_owner_t *owner);
 void owner_close(restore_owner_t *owner);
 
-/* Returns true if the restore with this ID has run on this machine since its boot, and has ended. */
+/* Returns true if the restore whose ID begins the text has run on this machine since its boot, and has ended. */
 bool owner_has_exited(const restore_owner_t *self, const char *id);
 
 #endif

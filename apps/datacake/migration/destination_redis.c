@@ -83,7 +83,10 @@ static int add_element(destination_t *destination, bool is_first, const cake_rdb
 static bool on_exists(void *arg, target_reply_t *answered)
 {
     database_t *database = arg;
-    database->base.batch.keys[database->answered++].exists = answered->reply->integer != 0;
+    batch_key_t *key = &database->base.batch.keys[database->answered++];
+    key->exists = answered->reply->integer != 0;
+    key->is_atomic = !database->base.has_atomic_keys && key->exists && key->type != CAKE_RDB_STRING &&
+                     key->element_count <= ATOMIC_ELEMENTS && key->element_bytes <= ATOMIC_BYTES;
     return target_require_success(database->loader.target, answered);
 }
 
@@ -124,8 +127,7 @@ static int write_key(database_t *database, const batch_key_t *key, cake_rdb_read
                      const cake_rdb_record_t *record)
 {
     target_t *target = database->loader.target;
-    if (database->base.has_atomic_keys || !key->exists || key->type == CAKE_RDB_STRING ||
-        key->element_count > ATOMIC_ELEMENTS || key->element_bytes > ATOMIC_BYTES)
+    if (!key->is_atomic)
         return loader_read(&database->loader, reader, record);
     if (!target_write(target, database->db, WORDS(WORD("MULTI"))))
         return CAKE_ECANCELED;
