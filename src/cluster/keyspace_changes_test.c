@@ -216,8 +216,8 @@ static void a_new_data_center_takes_no_replica_from_the_old_one(void **state)
     expect(&voting, alter_quotas(both, 2), 0, "are moving to");
     for (const cake__sharded_t *keyspace = sharded_at(&voting, 1); keyspace->definition.is_resizing;
          pass_ms(&voting, 5)) {
-        for (unsigned i = 0; i < keyspace->definition.shard_count; i++)
-            assert_true(cake__shard_is_voter(&sharded_at(&voting, 1 + i % 3)->shards[i]));
+        for (unsigned i = 0; i < 3 * keyspace->definition.shard_count; i++)
+            assert_true(cake__shard_is_voter(&sharded_at(&voting, 1 + i % 3)->shards[i / 3]));
     }
     assert_int_equal(count_rows(&voting), 6 * KEYS);
     voting_close(&voting);
