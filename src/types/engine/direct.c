@@ -100,19 +100,21 @@ static cake__object_t *find_stored(const cake__txn_t *txn, cake_slice_t key)
 /* Deletes a key that has expired, or at most `most` of its fields that have. Returns the number of deletions. */
 static size_t expire_key(cake__txn_t *txn, cake_slice_t key, const cake__object_t *object, size_t most)
 {
-    const bool are_fields = !cake__has_expired(cake__object_expiry(object), txn->now_ms);
+    uint64_t expires_ms = cake__object_expiry(object);
+    const bool are_fields = !cake__has_expired(expires_ms, txn->now_ms);
     const uint64_t changes = txn->direct->changes;
     if (!are_fields)
         cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_DELETE, .key = key});
     while (txn->direct->changes - changes < most && (object = find_stored(txn, key)) != NULL &&
-           cake__direct_is_due(txn, object))
-        cake__direct_change(
-            txn, (cake__effect_t){CAKE__EFFECT_REMOVE, .key = key,
-                                  .name = cake__order_at(&cake__object_collection(object)->by_rank, 0).name});
+           cake__direct_is_due(txn, object)) {
+        const cake__scored_t field = cake__order_at(&cake__object_collection(object)->by_rank, 0);
+        expires_ms = field.score;
+        cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_REMOVE, .key = key, .name = field.name});
+    }
     const size_t count = (size_t)(txn->direct->changes - changes);
     txn->direct->expiries += count;
     if (txn->err == 0)
-        txn->direct->on_expired(txn->direct, key, are_fields);
+        txn->direct->on_expired(txn->direct, key, are_fields, expires_ms);
     return count;
 }
 

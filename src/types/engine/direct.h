@@ -67,7 +67,7 @@ typedef struct cake__direct {
     uint64_t changes;       /* This number grows with every change. */
     uint64_t expiries;      /* This many of those changes have deleted a key or a field that had expired. */
     /* This callback reports that a key has expired, or that fields of a hash have. */
-    void (*on_expired)(struct cake__direct *direct, cake_slice_t key, bool are_fields);
+    void (*on_expired)(struct cake__direct *direct, cake_slice_t key, bool are_fields, uint64_t expires_ms);
 } cake__direct_t;
 
 /* Makes a transaction work on the dataset instead of the store. */

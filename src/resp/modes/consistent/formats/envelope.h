@@ -169,7 +169,7 @@ typedef enum cake__verdict_note {
     CAKE__HAS_CALLED = 1 << 1,  /* The result of the host depends on the results of its transcript. */
     CAKE__IS_RESERVED = 1 << 2, /* The key is not locked, but a transaction with a host has reserved it. */
     CAKE__HAS_MESSAGES = 1 << 3, /* The commit of the prepared item will publish messages or keyspace events. */
-    CAKE__IS_LATE = 1 << 4,      /* The item is refused as changed, because its time is too old. */
+    CAKE__IS_LATE = 1 << 4,      /* The item is refused as changed, because its time is too old or too new. */
 } cake__verdict_note_t;
 
 typedef struct cake__shard_verdict {

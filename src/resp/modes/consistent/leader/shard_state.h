@@ -284,6 +284,8 @@ static inline bool cake__decline(struct cake__runner *runner, cake__shard_refusa
 void cake__shared_time_adopt(struct cake__runner *runner);
 /* Returns false after a refusal if the item needs its time, which the shard has not adopted because of its age. */
 bool cake__shared_time_admit(struct cake__runner *runner);
+/* Refuses the envelope if its time has expired a key or field that is still alive by the clock of this shard. */
+void cake__shared_time_check_expiry(struct cake__runner *runner, uint64_t expires_ms);
 void cake__shared_time_leave(struct cake__runner *runner);
 void cake__expiries_reset(cake__shard_state_t *shard_state, uint64_t now_ms);
 /* The next two functions refer to a key of the current database, and to the current time. */

@@ -6,10 +6,14 @@
  * the transaction, which starts again with a newer time.
  *
  * A shard cannot tell a delayed envelope from a clock that is behind. It therefore refuses a reading that is too old,
- * until the coordinator has ruled out a delay. */
+ * until the coordinator has ruled out a delay.
+ *
+ * A reading that is ahead must expire nothing early, or a second client could get a lock that is still held. If the key
+ * is about to expire anyway, the transaction waits. Otherwise, it starts again, and the shard uses its own clock. */
 #include "resp/modes/consistent/leader/runner.h"
 
 #define SKEW_MAX_MS 1000u /* A shard ignores the time of a node whose clock differs more, which protects its keys. */
+#define AWAITED_MS  50u   /* A transaction waits this long for an expiry, so that all shards keep its time. */
 #define SETS        2048u
 #define WAYS        32u
 
@@ -34,22 +38,38 @@ void cake__shared_time_adopt(cake__runner_t *runner)
         envelope->begun_ms <= begun_ms + SKEW_MAX_MS && begun_ms <= envelope->begun_ms + SKEW_MAX_MS;
     invocation->claimant =
         (cake__claimant_t){envelope->route, has_close_clock ? envelope->begun_ms : begun_ms, envelope->waited_ms};
+    const uint64_t lead_ms = (envelope->flags & CAKE__NEEDS_TIME) != 0 ? SKEW_MAX_MS : 0;
     invocation->has_shared_time = envelope->clock_ms != 0 && runner->context.txn.clock_lag_ms == 0 &&
-                                  envelope->clock_ms <= runner->wall_ms + SKEW_MAX_MS &&
+                                  envelope->clock_ms <= runner->wall_ms + lead_ms &&
                                   begun_ms <= envelope->clock_ms + SKEW_MAX_MS;
     if (invocation->has_shared_time)
         runner->context.txn.now_ms = envelope->clock_ms;
 }
 
+static bool refuse_time(cake__runner_t *runner)
+{
+    runner->shard_state.invocation.verdict.notes |= CAKE__IS_LATE;
+    return cake__refuse(runner, CAKE__REFUSED_CHANGED);
+}
+
 bool cake__shared_time_admit(cake__runner_t *runner)
 {
-    cake__invocation_t *invocation = &runner->shard_state.invocation;
-    const cake__envelope_t *envelope = &invocation->envelope;
+    const cake__envelope_t *envelope = &runner->shard_state.invocation.envelope;
     if ((envelope->flags & CAKE__NEEDS_TIME) == 0 || envelope->clock_ms == 0 ||
         runner->wall_ms <= envelope->clock_ms + envelope->waited_ms + SKEW_MAX_MS)
         return true;
-    invocation->verdict.notes |= CAKE__IS_LATE;
-    return cake__refuse(runner, CAKE__REFUSED_CHANGED);
+    return refuse_time(runner);
+}
+
+/* A hash whose fields keep expiring would make the transaction wait forever. */
+void cake__shared_time_check_expiry(cake__runner_t *runner, uint64_t expires_ms)
+{
+    if (!runner->shard_state.invocation.has_shared_time || expires_ms <= runner->wall_ms)
+        return;
+    if (expires_ms <= runner->wall_ms + AWAITED_MS && runner->shard_state.invocation.envelope.waited_ms < SKEW_MAX_MS)
+        (void)cake__refuse(runner, CAKE__REFUSED_LOCKED);
+    else
+        (void)refuse_time(runner);
 }
 
 void cake__shared_time_leave(cake__runner_t *runner)

@@ -65,6 +65,24 @@ static void a_shard_refuses_a_time_before_an_expiry_and_ignores_a_wrong_clock(vo
     close_fixture(&fixture);
 }
 
+/* The client of the lock uses the time of node 3, and the reader that of node 1. */
+static void a_clock_that_is_ahead_expires_no_lock_early(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    cake__host_jump_clock(fixture.site.test.voting.cluster.members[1].host, 900);
+    for (unsigned ttl_ms = 30; ttl_ms <= 850; ttl_ms += 820) {
+        test_pipeline_t *pipeline = new_pipeline(&fixture.site);
+        queue_command(pipeline, "SET %s held PX %u", fixture.far.text, ttl_ms);
+        assert_replies(&fixture.site, pipeline, "+OK;");
+        queue_command(pipeline = new_pipeline(&fixture.site), "MGET %s %s", fixture.far.text, fixture.own.text);
+        const uint64_t waited_ms = finish_pipeline(&fixture.site, pipeline);
+        assert_true(ttl_ms == 850 || waited_ms >= 20);
+        assert_replies(&fixture.site, pipeline, ttl_ms == 850 ? "*2$4held$-1;" : "*2$-1$-1;");
+    }
+    close_fixture(&fixture);
+}
+
 static void expiries_refuse_no_other_keys_and_none_is_forgotten(void **state)
 {
     fixture_t fixture;
@@ -90,6 +108,7 @@ int main(void)
         cmocka_unit_test(a_delay_does_not_change_the_shared_time),
         cmocka_unit_test(a_clock_that_is_ahead_does_not_fail_a_script),
         cmocka_unit_test(a_shard_refuses_a_time_before_an_expiry_and_ignores_a_wrong_clock),
+        cmocka_unit_test(a_clock_that_is_ahead_expires_no_lock_early),
         cmocka_unit_test(expiries_refuse_no_other_keys_and_none_is_forgotten),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
