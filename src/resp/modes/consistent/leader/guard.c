@@ -319,6 +319,13 @@ static bool has_earlier_writes(const cake__shard_state_t *shard_state, uint64_t 
     return false;
 }
 
+bool cake__guard_follow_writes(cake__runner_t *runner)
+{
+    const cake__envelope_t *envelope = &runner->shard_state.invocation.envelope;
+    return (envelope->flags & CAKE__FOLLOWS_WRITES) == 0 ||
+           !has_earlier_writes(&runner->shard_state, envelope->version) || cake__refuse(runner, CAKE__REFUSED_LOCKED);
+}
+
 bool cake__guard_admit_listing(cake__runner_t *runner, unsigned db)
 {
     cake__shard_state_t *shard_state = &runner->shard_state;
@@ -335,7 +342,8 @@ bool cake__guard_admit_listing(cake__runner_t *runner, unsigned db)
         return false;
     if (envelope->verb == CAKE__VERB_VALIDATE && envelope->version != runner->direct.dataset->version)
         return cake__refuse(runner, CAKE__REFUSED_CHANGED);
-    if (has_earlier_writes(shard_state, envelope->version))
+    if (shard_state->shard_lock != NULL || shard_state->bucket_lock != NULL ||
+        has_earlier_writes(shard_state, envelope->version))
         return cake__refuse(runner, CAKE__REFUSED_LOCKED);
     shard_state->invocation.is_unchanged = false;
     shard_state->invocation.verdict.table_seed = runner->direct.dataset->dbs[db]->objects.seed;

@@ -649,7 +649,7 @@ static bool run_item(cake__runner_t *runner, const cake__execution_t *execution,
         has_run = cake__invocation_serve(runner);
     else if (item->type == CAKE__ITEM_USAGE)
         cake__usage_report_apply(runner, item->body);
-    else
+    else if (runner->direct.guard == NULL || cake__guard_follow_writes(runner))
         run_for_node(runner, item);
     if (cake__runner_has_refused(runner) && !runner->shard_state.invocation.is_wrapped && runner->replies.len == 0 &&
         (is_of_client || item->type == CAKE__ITEM_REQUEST))

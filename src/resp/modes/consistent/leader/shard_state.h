@@ -263,6 +263,8 @@ bool cake__guard_admit_item(struct cake__runner *runner);
 bool cake__guard_admit_command(cake__resp_call_t *call);
 /* Returns false after a refusal unless the envelope says which buckets of the database a listing covers. */
 bool cake__guard_admit_listing(struct cake__runner *runner, unsigned db);
+/* Returns false after a refusal if the envelope has CAKE__FOLLOWS_WRITES, and an earlier write is only prepared. */
+bool cake__guard_follow_writes(struct cake__runner *runner);
 /* Refuses the envelope, and keeps further transactions from locking keys for a moment. Returns false. */
 bool cake__guard_close(struct cake__runner *runner);
 /* These two functions replace those of runner.h for a unit of a client. A vetoed unit neither prepares nor decides. */

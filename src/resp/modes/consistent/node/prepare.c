@@ -55,7 +55,7 @@ static bool drain_notices(cake__session_t *session)
             cake__now_ns(consistent->store->env) >= forward->drain_until_ns)
             return false;
     }
-    if (cake__forward_item(session, &(cake__item_t){CAKE__ITEM_SETTINGS}, FORWARD_PREPARING) != 0)
+    if (cake__forward_item(session, &(cake__item_t){CAKE__ITEM_SETTINGS, .has_ping = true}, FORWARD_PREPARING) != 0)
         return true;
     forward = session->consistent->forward;
     forward->is_optional = true;

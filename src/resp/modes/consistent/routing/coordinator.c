@@ -198,7 +198,8 @@ cake__route_part_t *cake__coordinator_review(cake__routing_t *route)
         cake__route_part_t *part = i < route->count ? route->parts[i] : &route->spare;
         if (part->stage != CAKE__PART_SENT)
             continue;
-        const bool is_optional = route->isolation == CAKE__BEST_EFFORT && part->shard != CAKE__HOME;
+        const bool is_optional =
+            route->isolation == CAKE__BEST_EFFORT && part->shard != CAKE__HOME && part->refusal != CAKE__REFUSED_LOCKED;
         if (is_optional && part->refusal != CAKE__ACCEPTED)
             part->err = CAKE_ENOTENOUGHNODES;
         const bool is_accepted = is_optional || (part->err == 0 && part->refusal == CAKE__ACCEPTED);

@@ -333,17 +333,33 @@ static void add_to_part(cake__routing_t *route, cake__routed_unit_t *unit)
     cake__put_bytes(&part->body, unit->bytes.data, unit->bytes.len);
 }
 
-/* An empty item returns only the number of its shard's latest effects. */
-static void ask_other_shards(cake__routing_t *route)
+/* Even after a failure, the parts of the child have the latest effects of the shards that have replied. */
+static void on_shards_seen(int err, cake_slice_t bytes, void *arg)
 {
-    const cake__item_t empty = {CAKE__ITEM_COMMANDS, .db = route->item.db, .protocol = 2};
-    CAKE__SHARDS_FOR_EACH(shard, &route->consistent->sharding)
-    {
-        cake__route_part_t *part = cake__shard_is_ready(shard) ? cake__route_part(route, shard->number) : NULL;
-        if (part != NULL && part != &route->spare && part->count == 0)
-            cake__part_signal(part, &(cake__envelope_t){CAKE__VERB_RUN}, &empty);
+    cake__routing_t *child = arg, *route = child->parent;
+    CAKE__PARTS_FOR_EACH(part, child)
+    part->has_replied = false; /* No reply to the client rests on these parts. */
+    adopt_uses(route, child, cake__slice(NULL, 0));
+    cake__route_release(child);
+    cake__route_resume(route);
+}
+
+static bool is_abandoned_if_delayed(void *arg, bool is_delayed)
+{
+    return is_delayed || is_child_abandoned(arg, false);
+}
+
+/* A child asks all shards for their latest effects, as a PING outside a pipeline does. */
+static void ask_all_shards(cake__routing_t *route)
+{
+    cake__routing_t *child = new_child(route, route->units, &(cake__item_t){CAKE__ITEM_SETTINGS});
+    if (child == NULL) {
+        route->uses.err = CAKE_ENOMEM;
+        return;
     }
-    cake__route_listen(route, false);
+    child->caller = (cake__route_caller_t){on_shards_seen, is_abandoned_if_delayed, child, .sees_all_shards = true};
+    cake__route_launch(child, cake__coordinator_start);
+    cake__route_listen(child, false);
 }
 
 /* While replies wait, the parts keep the numbers of the effects that those replies have seen. */
@@ -370,7 +386,7 @@ void cake__pipeline_step(cake__routing_t *route)
             cake__part_send(part);
     }
     if (route->caller.sees_all_shards && route->answered == 0)
-        ask_other_shards(route);
+        ask_all_shards(route);
     CAKE__OPEN_UNITS_FOR_EACH(unit, route, route->answered)
     {
         if (unit->path == CAKE__PATH_ALONE)

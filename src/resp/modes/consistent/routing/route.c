@@ -435,9 +435,7 @@ static bool is_part_abandoned(void *arg, bool is_delayed)
 {
     const cake__route_part_t *part = arg;
     const cake__route_caller_t *caller = &part->route->caller;
-    const bool is_optional = part->route->unit_count > 0
-                                 ? part->count == 0
-                                 : part->route->isolation == CAKE__BEST_EFFORT && part->shard != CAKE__HOME;
+    const bool is_optional = part->route->isolation == CAKE__BEST_EFFORT && part->shard != CAKE__HOME;
     return (is_delayed && is_optional) ||
            (caller->is_abandoned != NULL && caller->is_abandoned(caller->arg, is_delayed));
 }

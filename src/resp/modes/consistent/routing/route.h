@@ -22,7 +22,7 @@ typedef struct cake__route_caller {
     /* This optional function is called when cake__route_early_bytes has grown. It must not release the route. */
     void (*on_early_replies)(void *arg);
     bool awaits_commit;   /* The result waits until every shard has applied the transaction. */
-    bool sees_all_shards; /* The first result of a pipeline includes the effects of all reachable shards. */
+    bool sees_all_shards; /* The first result includes the acknowledged writes of all reachable shards. */
     bool has_scope;       /* Listings cover only the buckets in `scope`. */
     cake__bucket_set_t scope;
 } cake__route_caller_t;

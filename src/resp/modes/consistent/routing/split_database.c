@@ -130,6 +130,8 @@ static void divide_broadcast(cake__routing_t *route)
     }
     if (route->count == 0)
         (void)cake__route_part(route, CAKE__HOME);
+    CAKE__PARTS_FOR_EACH(part, route)
+    part->envelope.flags = route->caller.sees_all_shards ? CAKE__FOLLOWS_WRITES : 0;
     route->is_whole = route->count == 1 && route->parts[0]->shard == CAKE__HOME;
 }
 
