@@ -90,6 +90,7 @@ WITHOUT_CASE = {
        for name in ("countkeysinslot", "getkeysinslot", "slot-stats")},
     "object|freq": "It requires an LFU policy, under which OBJECT IDLETIME fails. Both read one field of a key.",
     **dict.fromkeys(("delex", "digest"), "Valkey lacks it. It reads a string at most once, as GET does."),
+    **dict.fromkeys(("xackdel", "xdelex"), "Valkey lacks it. For each ID, it works like XDEL and one XACK per group."),
     "lolwut": "It reads no key.",
     **{f"function|{name}": "It changes libraries of functions, which are not keys."
        for name in ("delete", "flush", "load", "restore")},

@@ -56,6 +56,15 @@ def test_the_users_of_an_acl_file_apply_and_are_reloaded(cluster: Cluster) -> No
         assert gone.file.read() == b"" and shop("SET", "price", "0") == b"OK"
         reload(node, f"{admin}user shop on >other ~* +@all", "reloaded the aclfile", 2)
         assert shop.file.read() == b"" and anna("GET", "price") == b"0"
+
+        (node.dir / "users.acl").write_text("user shop on hunter2")
+        assert "user shop: Error" in str(anna("ACL", "LOAD"))
+        (node.dir / "users.acl").write_text(f"{admin}user late on >l ~* +@all")
+        assert anna("ACL", "LOAD") == b"OK" and b"late" in anna("ACL", "USERS")
+        late = log_in(node, "late", "l")
+        (node.dir / "users.acl").write_text(admin)
+        assert late("ACL", "LOAD") == b"OK" and late.file.read() == b""
+        assert "NOPERM" in str(log_in(node, "new", "n")("ACL", "LOAD")) and anna("CLIENT", "CAPA", "redirect") == b"OK"
         node.stop()
 
 

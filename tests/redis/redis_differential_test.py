@@ -18,7 +18,7 @@ sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
 from processes import PATIENCE_S, Cluster, main, wait_for
 from support.redis_client import Client
 from support.redis_grammar import COMMANDS, KEYS, STREAM_COMMANDS, STREAM_KEYS, documented_commands, generate
-from support.redis_server import NO_PEER, find_peer, is_valkey
+from support.redis_server import NO_PEER, find_peer, is_current_redis, is_valkey
 
 SERVER = find_peer()
 SEED = int(os.environ.get("DATACAKE_SEED", "1"))
@@ -35,6 +35,8 @@ ACCEPTED_DIFFERENCES = {
     "A set has no order of its own.": r"^SORT_RO t\d BY NOSORT.* => \[.* != \[",
 }
 ONLY_IN_VALKEY = {"DELIFEQ", "IFEQ", "NOVALUES", "WITHSCORE"}
+ONLY_IN_REDIS_8 = {"IFNE", "IFDEQ", "IFDNE", "DIFF", "DIFF1", "ANDOR", "ONE", "XDELEX", "XACKDEL", "KEEPREF", "DELREF",
+                   "ACKED"}
 # consistent_keys_test.py tests the commands after RANDOMKEY, which work differently or not at all in a cache database.
 NOT_COMPARABLE = {"OBJECT", "RANDOMKEY", "DUMP", "RESTORE", "MOVE", "PFADD", "PFCOUNT", "PFMERGE", "HEXPIRE",
                   "HEXPIREAT", "HEXPIRETIME", "HPEXPIRE", "HPEXPIREAT", "HPEXPIRETIME", "HTTL", "HPTTL", "HPERSIST",
@@ -174,6 +176,11 @@ class Servers:
             compare(label, ours, theirs)
 
 
+def is_known(command: Command) -> bool:
+    return ((ONLY_IN_VALKEY.isdisjoint(command) or is_valkey())
+            and (ONLY_IN_REDIS_8.isdisjoint(command) or is_current_redis()))
+
+
 def draw(rng: random.Random, count: int, in_transaction: bool = False) -> list[Command]:
     """Blocking commands are used only in transactions, where they return immediately."""
     commands: list[Command] = []
@@ -182,8 +189,7 @@ def draw(rng: random.Random, count: int, in_transaction: bool = False) -> list[C
         command = generate(rng, name, 0.3)
         if rng.random() < 0.02 and name not in ("ZRANK", "ZREVRANK"):  # Their arity has changed since Redis 7.0.
             command = rng.choice([[name], [*command, "EXTRA"]])
-        is_known = ONLY_IN_VALKEY.isdisjoint(command) or is_valkey()
-        if is_known and (in_transaction or "timeout" not in COMMANDS[name]):
+        if is_known(command) and (in_transaction or "timeout" not in COMMANDS[name]):
             commands.append(command)
     return commands
 
@@ -215,6 +221,8 @@ def run_stream_round(servers: Servers, rng: random.Random) -> None:
     commands = [line.split() for line in INITIAL_STREAMS]
     for name in rng.choices([*STREAM_COMMANDS, *["XADD", "XREADGROUP"] * 3], k=40):
         command = generate(rng, name, 0.15)
+        if not is_known(command):
+            continue
         if name in ("XREADGROUP", "XCLAIM", "XAUTOCLAIM"):  # Redis 7.0 creates a consumer only if it gets an entry.
             commands += [["XGROUP", "CREATECONSUMER", key, *command[2:4]] for key in STREAM_KEYS if key in command]
         in_script = rng.random() < 0.1 and command[0] not in ("XINFO", "XREAD", "XREADGROUP")  # Lua reorders maps.

@@ -118,6 +118,25 @@ def test_the_lag_of_a_group_follows_reads_deletions_and_trimming(cluster: Cluste
         assert ask(client, "XINFO GROUPS s")[0][-4:] == [b"entries-read", entries_read, b"lag", lag], line
 
 
+def test_a_policy_decides_about_the_entries_that_groups_still_need(cluster: Cluster) -> None:
+    client = Client(start(cluster))
+    fill(client, "s", 6)
+    for line in ("XGROUP CREATE s g 0", "XGROUP CREATE s h 0", "XREADGROUP GROUP g a STREAMS s >", "XACK s g 1 3",
+                 "XREADGROUP GROUP h a COUNT 5 STREAMS s >", "XACK s h 1 3"):
+        ask(client, line)
+    for line, reply, entries, pending in (
+            ("XTRIM s MAXLEN 0 ACKED", 2, [2, 4, 5, 6], [4, 3]),
+            ("XACKDEL s g ACKED IDS 3 2 6 9", [2, 2, -1], [2, 4, 5, 6], [2, 3]),
+            ("XACKDEL s h ACKED IDS 1 2", [1], [4, 5, 6], [2, 2]),
+            ("XDELEX s IDS 2 4 4", [1, -1], [5, 6], [2, 2]),
+            ("XDELEX s DELREF IDS 1 4", [-1], [5, 6], [1, 1]),
+            ("XDELEX s ACKED IDS 2 5 6", [2, 2], [5, 6], [1, 1]),
+            ("XADD s DELREF MAXLEN 2 7 f v", b"7-0", [6, 7], [0, 0])):
+        assert ask(client, line) == reply, line
+        assert [entry[0] for entry in ask(client, "XRANGE s - +")] == [b"%d-0" % number for number in entries], line
+        assert [ask(client, f"XPENDING s {group}")[0] for group in "gh"] == pending, line
+
+
 def test_stream_commands_send_keyspace_events(cluster: Cluster) -> None:
     node = start(cluster)
     client, subscriber = Client(node), Client(node)

@@ -25,6 +25,8 @@ ARGUMENTS = {
     "count": (["1", "2", "3", "100"], BAD_INTEGERS + ["0", "-1"]),
     "all": (["1000"], BAD_INTEGERS + ["0"]),
     "offset": (["0", "1", "7", "8", "30"], BAD_INTEGERS + ["-1"]),
+    "digest": (["e6c632b61e964e1f", "0000000000000000"], ["E6C632B61E964E1F"]),  # The first is the digest of "a".
+    "policy": (["KEEPREF", "DELREF", "ACKED", "ACKED"], ["x"]),
     "bit": (["0", "1"], ["2", "-1", "x"]),
     "width": (["u1", "u8", "i5", "i64", "u63"], ["u64", "i0", "x"]),
     "float": (["0", "1", "2", "-1", "1.5", "-0.25"], ["inf", "-inf", "nan", "1e2", "", "x", " 1"]),
@@ -54,7 +56,7 @@ ARGUMENTS = {
 SYNTAX = """
 GET,GETDEL,STRLEN,INCR,DECR string
 APPEND,GETSET,SETNX,DELIFEQ string value
-SET string value [NX|XX|IFEQ value] [GET] [EX seconds|PX millis|EXAT time|PXAT mstime|KEEPTTL]
+SET string value [NX|XX|IFEQ value|IFNE value|(IFDEQ|IFDNE) digest] [GET] [EX seconds|PX millis|EXAT time|PXAT mstime|KEEPTTL]
 SETEX string seconds value
 PSETEX string millis value
 GETEX string [EX seconds|PX millis|EXAT time|PXAT mstime|PERSIST]
@@ -66,7 +68,7 @@ MSET,MSETNX string value [string value]
 LCS string string [LEN|IDX] [MINMATCHLEN count] [WITHMATCHLEN]
 BITCOUNT string [index index [BYTE|BIT]]
 BITPOS string bit [index [index [BYTE|BIT]]]
-BITOP (AND|OR|XOR|NOT) string string [string]
+BITOP (AND|OR|XOR|NOT|DIFF|DIFF1|ANDOR|ONE) string string [string [string]]
 GETBIT string offset
 SETBIT string offset bit
 BITFIELD string [OVERFLOW (WRAP|SAT|FAIL)] [(SET|INCRBY) width (offset|#1) integer] [GET width offset]
@@ -153,9 +155,11 @@ COMMANDS = {name: line.partition(" ")[2] for line in SYNTAX.strip().splitlines()
 
 # Streams require a consistent database. An underscore joins a command and its subcommand.
 STREAM_SYNTAX = """
-XADD stream [NOMKSTREAM] [MAXLEN [=] offset|MINID id] newid value value [value value]
-XTRIM stream (MAXLEN [=] offset|MINID id) [LIMIT count]
+XADD stream [NOMKSTREAM] [KEEPREF|DELREF|ACKED] [MAXLEN [=] offset|MINID id] newid value value [value value]
+XTRIM stream (MAXLEN [=] offset|MINID id) [LIMIT count] [KEEPREF|DELREF|ACKED]
 XDEL stream id [id]
+XDELEX stream [policy] IDS (1 id|2 id id)
+XACKDEL stream group [policy] IDS (1 id|2 id id)
 XSETID stream id [ENTRIESADDED offset] [MAXDELETEDID id]
 XLEN,XINFO_GROUPS stream
 XRANGE stream start end [COUNT count]

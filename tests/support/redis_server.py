@@ -48,6 +48,13 @@ def is_valkey() -> bool:
     return pathlib.Path(find_peer()).resolve().name.startswith("valkey")
 
 
+@functools.cache
+def is_current_redis() -> bool:
+    """Returns whether the peer is Redis 8.4 or later."""
+    version = re.search(r" v=(\d+)\.(\d+)", read_version(find_peer()))
+    return not is_valkey() and version is not None and (int(version[1]), int(version[2])) >= (8, 4)
+
+
 def peer_tool(name: str) -> pathlib.Path:
     """Returns the path of a program beside the server, such as "cli" or "check-rdb"."""
     return pathlib.Path(find_peer()).resolve().with_name(f"{'valkey' if is_valkey() else 'redis'}-{name}")

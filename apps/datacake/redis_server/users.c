@@ -27,6 +27,7 @@ static int read_acl(launch_t *launch)
     const redis_conf_t *conf = &launch->conf;
     server_front_t *front = &launch->front;
     front->acl_sources.path = launch_path(launch, SETTING_ACLFILE);
+    front->redis.load_acl = front->acl_sources.path != NULL ? server_request_acl_load : NULL;
     front->acl_sources.lines = conf->user_lines.data;
     front->acl_sources.denials = redis_conf_get(conf, SETTING_DENIALS, NULL);
     for (size_t i = 0; i < conf->port_value_count; i++)

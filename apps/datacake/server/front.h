@@ -25,7 +25,7 @@ typedef struct server_front {
     text_t warnings, notes;                            /* The server logs these lines once it has started. */
     text_t seeds; /* Unless this text is empty, the server writes it to the file CAKE__DATADIR_SEEDS. */
     cake__redis_extras_t redis;
-    /* The caller has read `acl` from these sources, and the server reads them again on SIGHUP. */
+    /* The caller has read `acl` from these sources, and the server reads them again on SIGHUP and ACL LOAD. */
     acl_sources_t acl_sources;
     acl_file_t acl;
     log_file_t log_file;
@@ -35,6 +35,9 @@ typedef struct server_front {
     bool is_id_taken;
     atomic_bool was_ready;
 } server_front_t;
+
+/* Implements load_acl of cake__redis_extras_t for a front that has an aclfile. */
+void server_request_acl_load(uint64_t number);
 
 /* Sets the credential and the rules. Returns false if the process lacks memory or random bytes. */
 bool server_front_set_password(server_front_t *front, const char *password);

@@ -16,6 +16,8 @@
 #define DAY_MS          (24u * 3600u * 1000u)
 #define UNREADY_TOLD_MS 10000u
 
+static _Atomic uint64_t awaited_acl_load; /* ACL LOAD waits for the request with this number, unless it is 0. */
+
 /* Whoever starts it again, as systemd does after other failures, would take the id when the other is down. */
 int server_fail_duplicate(server_t *server)
 {
@@ -124,8 +126,9 @@ static void reload_users(server_t *server)
                  cake_users_count(users) == 1 ? "" : "s");
 }
 
-/* The addresses of the Redis port, and the secrets of the other ports, were chosen for the users of the start. */
-static void reload_acl(const server_t *server)
+/* The addresses of the Redis port, and the secrets of the other ports, were chosen for the users of the start. The
+ * function answers the requests of ACL LOAD up to `number`, unless that is 0. */
+static void reload_acl(const server_t *server, uint64_t number)
 {
     server_front_t *front = server->front;
     const cake__redis_acl_summary_t *first = &front->acl.summary;
@@ -147,10 +150,21 @@ static void reload_acl(const server_t *server)
     else
         log_line(&server->log, CAKE_LOG_INFO, "reloaded the aclfile %s", front->acl_sources.path);
     const bool is_loaded = problem == NULL && err == 0;
+    if (number != 0)
+        (void)cake__redis_end_acl_load(server->redis.redis, number,
+                                       is_loaded         ? ""
+                                       : problem != NULL ? problem
+                                                         : cake_strerror(err));
     acl_file_free(is_loaded ? &front->acl : &file);
     if (is_loaded) /* A new password is applied to the text that was loaded last. */
         front->acl = (acl_file_t){file.text, file.users, *first};
     front->redis.acl = front->acl.users;
+}
+
+void server_request_acl_load(uint64_t number)
+{
+    atomic_store(&awaited_acl_load, number);
+    (void)kill(getpid(), SETTINGS_SIGNAL);
 }
 
 static void reload_security(server_t *server)
@@ -211,8 +225,10 @@ int server_run(server_t *server, const sigset_t *signals)
             reload_security(server);
             reload_http(server);
             reload_users(server);
-            reload_acl(server);
         }
+        const uint64_t acl_load = atomic_exchange(&awaited_acl_load, 0);
+        if (received == SIGHUP || acl_load != 0)
+            reload_acl(server, acl_load);
         if (received == SIGHUP || monotonic_ms() >= certificates_ms) {
             security_warn_of_ends(server->args, &server->log);
             certificates_ms = monotonic_ms() + DAY_MS;

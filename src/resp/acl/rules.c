@@ -112,14 +112,14 @@ static bool is_absent_command(cake_slice_t name)
         "arseek",      "arset",      "clusterscan",    "commandlog", "debug",       "hotkeys", "increx", "lolwut",
         "pfdebug",     "pfselftest", "restore-asking", "trimslots",  "vadd",        "vcard",   "vdim",   "vemb",
         "vgetattr",    "vinfo",      "vismember",      "vlinks",     "vrandmember", "vrange",  "vrem",   "vsetattr",
-        "vsim",        "xackdel",    "xcfgset",        "xdelex",     "xidmprecord", "xnack",   NULL};
+        "vsim",        "xcfgset",    "xidmprecord",    "xnack",      NULL};
     return cake__arg_index(name, names) >= 0;
 }
 
 static bool is_absent_subcommand(cake_slice_t target)
 {
-    static const char *const names[] = {"acl|load",       "acl|save",      "client|capa",  "client|import-source",
-                                        "latency|doctor", "latency|graph", "script|debug", NULL};
+    static const char *const names[] = {"acl|save",      "client|import-source", "latency|doctor",
+                                        "latency|graph", "script|debug",         NULL};
     return cake__arg_index(target, names) >= 0;
 }
 

@@ -76,8 +76,8 @@ static void start_change(cake__resp_call_t *call, cake__acl_edit_t edit)
         }
         if (cake__find_configured_user(context, edit.words[i]) != NULL && !changes_replicated_parts(server, &edit)) {
             cake__reply_error(&call->reply,
-                              "ERR user '%.*s' is defined in the aclfile or in redis.conf: edit the aclfile and send "
-                              "SIGHUP to the server, or edit redis.conf and restart the node",
+                              "ERR user '%.*s' is defined in the aclfile or in redis.conf: edit the aclfile and run "
+                              "ACL LOAD, or edit redis.conf and restart the node",
                               CAKE__QUOTED(edit.words[i]));
             return;
         }
@@ -347,6 +347,8 @@ static const cake__command_t acl_subcommands[] = {
      "username", "Returns the rights of a user.", .categories = ACL_ADMIN},
     {"list", list_users, 2, CMD_ADMIN, GROUP_SERVER, NO_KEYS,
      "", "Lists all users with their rights.", .categories = ACL_ADMIN},
+    {"load", cake__run_acl_load, 2, CMD_ADMIN, GROUP_SERVER, NO_KEYS,
+     "", "Reads the aclfile of this node again.", .categories = ACL_ADMIN},
     {"log", run_log, -2, CMD_ADMIN, GROUP_SERVER, NO_KEYS,
      "[count|RESET]", "Lists or clears the denials and failed logins on this node.", .categories = ACL_ADMIN},
     {"setuser", run_setuser, -3, CMD_ADMIN, GROUP_SERVER, NO_KEYS,

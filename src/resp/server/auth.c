@@ -218,6 +218,7 @@ static void switch_users(cake__resp_server_t *server)
     cake_users_release(old_file);
     cake__acl_set_release(old_set);
     cake__acl_set_release(old_configured);
+    cake__acl_load_resume(server);
 }
 
 void cake__users_renew(cake__resp_server_t *server)

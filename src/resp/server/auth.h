@@ -27,4 +27,8 @@ static inline bool cake__user_exists(const cake__resp_context_t *context, cake_s
 /* Runs CONFIG SET requirepass. An empty password lets clients work without a login. */
 void cake__set_default_password(cake__resp_call_t *call, cake_slice_t password);
 
+/* acl_load.c. Call the second function whenever the port has applied new users. */
+void cake__run_acl_load(cake__resp_call_t *call);
+void cake__acl_load_resume(cake__resp_server_t *server);
+
 #endif

@@ -115,6 +115,12 @@ static void run_catch_up(cake__resp_call_t *call)
         cake__reply_failure(&call->reply, err, cake__sync_quorum_failure(err));
 }
 
+/* The capability "redirect" concerns only replicas that refuse writes, and Valkey ignores unknown capabilities. */
+static void run_capa(cake__resp_call_t *call)
+{
+    cake__reply_ok(&call->reply);
+}
+
 static void run_backdate(cake__resp_call_t *call)
 {
     char text[CAKE_HLC_TEXT_MAX] = "";
@@ -724,6 +730,8 @@ static const cake__command_t client_subcommands[] = {
      "timestamp", "Lets a restore create missing keys whose values lose against all later writes."},
     {"caching", cake__run_caching, 3, 0, GROUP_CONNECTION, NO_KEYS,
      "(YES|NO)", "Decides whether the keys of the next command are tracked.", .role = ROLE_TRACKING},
+    {"capa", run_capa, -3, 0, GROUP_CONNECTION, NO_KEYS,
+     "capability...", "Accepts the capabilities of a client, which change nothing."},
     {"catch-up", run_catch_up, 2, 0, GROUP_CONNECTION, NO_KEYS,
      "", "Returns 1 once the connection's reads include the writes that a quorum has acknowledged."},
     {"getname", run_getname, 2, 0, GROUP_CONNECTION, NO_KEYS, "", "Returns the name of the connection."},

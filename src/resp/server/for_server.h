@@ -52,6 +52,8 @@ typedef struct cake__redis_extras {
     uint16_t announced_port;
     /* SHUTDOWN calls this function on the event loop thread. Without the function, the command fails. */
     void (*shut_down)(void);
+    /* ACL LOAD calls this optional function on the event loop thread, and waits for cake__redis_end_acl_load. */
+    void (*load_acl)(uint64_t number);
     /* If this member is true, the commands of clients wait until cake__redis_admit_clients is called. */
     bool awaits_admission;
 } cake__redis_extras_t;
@@ -130,5 +132,8 @@ int cake__redis_check_acl(const cake__redis_acl_t *acl, cake__redis_acl_summary_
 /* Replaces the configured users. A connection closes if its user is gone or rejects its password. The call blocks.
  * Returns 0, CAKE_EPARSE or CAKE_ECLOSED. */
 int cake__redis_set_acl(cake_redis_t *redis, const cake__redis_acl_t *acl);
+/* Answers the requests of load_acl up to this number. `problem` is empty if cake__redis_set_acl has succeeded. The call
+ * blocks, and returns 0 or CAKE_ECLOSED. */
+int cake__redis_end_acl_load(cake_redis_t *redis, uint64_t number, const char *problem);
 
 #endif

@@ -215,6 +215,7 @@ static int take_extras(cake__resp_server_t *server, const cake_redis_options_t *
                        const cake__redis_extras_t *extras)
 {
     server->shut_down = extras->shut_down;
+    server->acl_load.request = extras->load_acl;
     server->awaits_admission = extras->awaits_admission;
     int err = cake__listeners_add(&server->listeners, options, extras);
     if (err == 0)

@@ -14,6 +14,7 @@
  *      mode_check.h       nodes with other modes           output_limits.h   client-output-buffer-limit
  *      listeners.h        TCP and the Unix socket          sync.c         RDB files for redis-cli --rdb
  *      settings.h         the table of the settings        shutdown.c     SHUTDOWN
+ *      acl_load.c         ACL LOAD
  *      cluster_settings.h the cluster settings of the server, for CONFIG
  *      databases.h        the modes of the databases, and their change
  *      for_server.h       what redis.conf needs besides the public options
@@ -62,6 +63,12 @@ typedef struct cake__resp_server {
     /* The configured default user is NULL, is in the set, or is in the next member (auth.c). */
     const cake__acl_user_t *configured_default;
     cake__acl_composed_t composed_default;
+    /* These members belong to acl_load.c. */
+    struct {
+        void (*request)(uint64_t number); /* The function may be NULL. */
+        uint64_t requested, finished;
+        char problem[CAKE__REDIS_MESSAGE_MAX]; /* The text is empty if the latest load has succeeded. */
+    } acl_load;
     void (*shut_down)(void);               /* The function may be NULL. */
     cake__buf_t cluster_settings;          /* These are the pairs of cake__redis_set_cluster_settings. */
     cake__buf_t start_values;              /* A restart would give these values to the local settings (settings.c). */

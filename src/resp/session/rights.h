@@ -47,7 +47,8 @@ static inline cake_slice_t cake__user_for_leader(const cake__session_t *session)
 /* Returns whether the current command has started a change of users. No check may reject that command anymore. */
 static inline bool cake__is_changing_users(const cake__session_t *session)
 {
-    return session->access.change != NULL && session->access.changing_command == session->state.commands + 1;
+    return (session->access.change != NULL || session->access.load_number != 0) &&
+           session->access.changing_command == session->state.commands + 1;
 }
 
 /* Gives the session the user of a new connection. */

@@ -214,29 +214,74 @@ static void run_bitpos(cake__resp_call_t *call)
 
 /* ---- BITOP ------------------------------------------------------------------------------------------------------- */
 
-typedef enum { AND, OR, XOR, NOT } operation_t;
+/* DIFF, DIFF1 and ANDOR combine the first source with the union of the others. */
+typedef enum { AND, OR, XOR, NOT, ONE, DIFF, DIFF1, ANDOR } operation_t;
 
 static void combine(operation_t operation, uint8_t *text, size_t len, cake_slice_t with)
 {
     const uint8_t *bytes = with.data;
     for (size_t i = 0; i < with.len && i < len; i++)
-        text[i] = (uint8_t)(operation == AND   ? text[i] & bytes[i]
-                            : operation == OR  ? text[i] | bytes[i]
-                            : operation == XOR ? text[i] ^ bytes[i]
-                                               : ~bytes[i]);
-    if (operation == AND && with.len < len)
+        text[i] = (uint8_t)(operation == AND    ? text[i] & bytes[i]
+                            : operation == OR   ? text[i] | bytes[i]
+                            : operation == XOR  ? text[i] ^ bytes[i]
+                            : operation == NOT  ? ~bytes[i]
+                            : operation == DIFF ? bytes[i] & ~text[i]
+                                                : text[i] & ~bytes[i]);
+    if ((operation == AND || operation == DIFF) && with.len < len)
         memset(text + with.len, 0, len - with.len);
+}
+
+/* `seen` has the bits of all earlier sources. */
+static void combine_once(uint8_t *text, uint8_t *seen, size_t len, cake_slice_t with)
+{
+    const uint8_t *bytes = with.data;
+    for (size_t i = 0; i < with.len && i < len; i++) {
+        text[i] = (uint8_t)((text[i] & ~bytes[i]) | (bytes[i] & ~seen[i]));
+        seen[i] |= bytes[i];
+    }
+}
+
+/* The first source comes last, because it has a special role in some operations. */
+static void combine_sources(cake__resp_call_t *call, operation_t operation, uint8_t *text, size_t len)
+{
+    const size_t read_mark = call->txn->read_count;
+    uint8_t *seen = operation == ONE ? cake__copy_string(call, cake__slice("", 0), len) : NULL;
+    for (size_t i = call->argc; i-- > 3 && (operation != ONE || seen != NULL);) {
+        const bool is_union = operation > ONE ? i > 3 : operation != NOT && i + 1 == call->argc;
+        cake__string_t string;
+        cake__string_get(call->txn, call->argv[i], &string);
+        if (operation == ONE)
+            combine_once(text, seen, len, string.text);
+        else
+            combine(is_union ? OR : operation == ANDOR ? AND : operation, text, len, string.text);
+        cake__txn_release_to(call->txn, read_mark);
+    }
+    cake__free(call->txn->alloc, seen);
+}
+
+static bool parse_operation(cake__resp_call_t *call, operation_t *out)
+{
+    static const char *const names[] = {"and", "or", "xor", "not", "one", "diff", "diff1", "andor", NULL};
+    const int index = cake__arg_index(call->argv[1], names);
+    *out = index < 0 ? AND : (operation_t)index;
+    if (index > ONE && call->argc < 5) {
+        cake__reply_error(&call->reply, "ERR BITOP %s must be called with at least two source keys.",
+                          index == DIFF    ? "DIFF"
+                          : index == DIFF1 ? "DIFF1"
+                                           : "ANDOR");
+        return false;
+    }
+    if (index == NOT && call->argc != 4)
+        return cake__reject(call, "ERR BITOP NOT must be called with a single source key.");
+    return index >= 0 || cake__syntax_error(call);
 }
 
 static void run_bitop(cake__resp_call_t *call)
 {
-    static const char *const names[] = {"and", "or", "xor", "not", NULL};
-    int operation = cake__arg_index(call->argv[1], names);
+    operation_t operation;
     cake__string_t string;
     size_t len = 0, read_mark = call->txn->read_count;
-    if ((operation < 0 && !cake__syntax_error(call)) ||
-        (operation == NOT && call->argc != 4 &&
-         !cake__reject(call, "ERR BITOP NOT must be called with a single source key.")))
+    if (!parse_operation(call, &operation))
         return;
     for (size_t i = 3; i < call->argc; i++) {
         if (!cake__read_string(call, call->argv[i], &string))
@@ -251,11 +296,7 @@ static void run_bitop(cake__resp_call_t *call)
         cake__spend_on_bytes(call, len * (call->argc - 3)) ? cake__copy_string(call, cake__slice("", 0), len) : NULL;
     if (text == NULL)
         return;
-    for (size_t i = 3; i < call->argc; i++) {
-        cake__string_get(call->txn, call->argv[i], &string);
-        combine(i == 3 && operation != NOT ? OR : (operation_t)operation, text, len, string.text);
-        cake__txn_release_to(call->txn, read_mark);
-    }
+    combine_sources(call, operation, text, len);
     if (len > 0)
         cake__write_string(call, call->argv[2], cake__slice(text, len), 0, "set");
     else
@@ -383,7 +424,7 @@ const cake__command_t cake__bitmap_commands[] = {
      {KEY(1, KEY_RO | KEY_ACCESS)}, "key [GET type position]...", "Reads integers inside a string."},
     {"bitop", run_bitop, -4, CMD_WRITE | CMD_VALIDATED, GROUP_BITMAP,
      {KEY(2, KEY_OW | KEY_UPDATE), KEY_RANGE(3, -1, 1, KEY_RO | KEY_ACCESS)},
-     "(AND|OR|XOR|NOT) destination key...", "Combines strings bit by bit."},
+     "(AND|OR|XOR|NOT|DIFF|DIFF1|ANDOR|ONE) destination key...", "Combines strings bit by bit."},
     {"bitpos", run_bitpos, -3, CMD_READONLY | CMD_STRONG, GROUP_BITMAP, {KEY(1, KEY_RO | KEY_ACCESS)},
      "key bit [start [end [BYTE|BIT]]]", "Finds the first bit with this value."},
     {"getbit", run_getbit, 3, CMD_READONLY | CMD_FAST | CMD_STRONG, GROUP_BITMAP, {KEY(1, KEY_RO | KEY_ACCESS)},

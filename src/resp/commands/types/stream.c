@@ -20,6 +20,7 @@ typedef struct {
     int64_t max_length;
     cake__stream_id_t min_id;
     bool is_approximate;
+    cake__stream_policy_t policy;
     int64_t limit;          /* The limit is -1 without LIMIT. LIMIT 0 means that there is no limit. */
     bool needs_stream;      /* XADD has the option NOMKSTREAM. */
     uint64_t batch_entries; /* The setting stream-node-max-entries has this value. */
@@ -65,7 +66,7 @@ static bool parse_trim_options(cake__resp_call_t *call, bool is_xadd, stream_tri
                 return cake__reject(call, "ERR The LIMIT argument must be >= 0.");
         } else if (is_xadd && cake__arg_is(arg, "nomkstream")) {
             trim->needs_stream = true;
-        } else {
+        } else if (!cake__stream_policy_parse(arg, &trim->policy)) {
             return is_xadd || cake__syntax_error(call);
         }
     }
@@ -82,18 +83,42 @@ static bool check_trim_options(cake__resp_call_t *call, bool is_xadd, const stre
            cake__reject(call, "ERR syntax error, LIMIT cannot be used without the special ~ option");
 }
 
+static uint64_t batch_entries_of(const stream_trim_t *trim)
+{
+    return trim->batch_entries == 0 ? BATCH_BYTES : cake__min_u64(trim->batch_entries, BATCH_BYTES);
+}
+
+/* Returns how many of so many entries one command may remove. */
+static size_t apply_limit(const stream_trim_t *trim, size_t count)
+{
+    const uint64_t limit = trim->limit < 0 ? DEFAULT_BATCHES * batch_entries_of(trim) : (uint64_t)trim->limit;
+    return limit == 0 || !trim->is_approximate ? count : (size_t)cake__min_u64(count, limit);
+}
+
 /* Returns how many of the entries that the scan has left fit the limit and end with a whole batch. Batches are
  * counted from the first entry that was ever added, and the last batch may be incomplete. The oldest entry serves as
  * the estimate for the size of all entries. */
 static size_t round_to_batches(cake__stream_scan_t scan, const stream_trim_t *trim)
 {
-    const uint64_t entries = trim->batch_entries == 0 ? BATCH_BYTES : cake__min_u64(trim->batch_entries, BATCH_BYTES);
-    const uint64_t limit = trim->limit < 0 ? DEFAULT_BATCHES * entries : (uint64_t)trim->limit;
-    const size_t count = limit == 0 ? scan.left : (size_t)cake__min_u64(scan.left, limit);
+    const size_t count = apply_limit(trim, scan.left);
     if (count == scan.stream->length || !cake__stream_scan_next(&scan))
         return count;
-    const size_t batch = (size_t)cake__min_u64(entries, BATCH_BYTES / (scan.value.len + 1) + 1);
+    const size_t batch = (size_t)cake__min_u64(batch_entries_of(trim), BATCH_BYTES / (scan.value.len + 1) + 1);
     return count - (size_t)cake__min_u64(count, (scan.stream->removed + count) % batch);
+}
+
+/* The scan has the excess entries. If the policy keeps one of them, MAXLEN removes a later entry instead. */
+static size_t remove_excess(cake__stream_t *stream, cake__stream_scan_t scan, const stream_trim_t *trim)
+{
+    if (trim->policy > CAKE__STREAM_KEEPREF) {
+        const size_t most = apply_limit(trim, scan.left);
+        scan.left = trim->kind == TRIM_TO_LENGTH ? (size_t)stream->length : scan.left;
+        return cake__stream_trim_with_policy(stream, scan, most, trim->policy);
+    }
+    const size_t count = trim->is_approximate ? round_to_batches(scan, trim) : scan.left;
+    if (count > 0)
+        cake__stream_entries_trim(stream, count);
+    return count;
 }
 
 /* Returns the number of removed entries. */
@@ -107,10 +132,9 @@ static size_t trim_stream(cake__stream_t *stream, const stream_trim_t *trim)
                               ? cake__stream_scan_ids(stream, CAKE__STREAM_ENTRIES, 0, kept_range).left
                               : (uint64_t)trim->max_length;
     scan.left -= (size_t)cake__min_u64(scan.left, kept);
-    const size_t count = trim->is_approximate ? round_to_batches(scan, trim) : scan.left;
+    const size_t count = remove_excess(stream, scan, trim);
     if (count == 0)
         return 0;
-    cake__stream_entries_trim(stream, count);
     cake__stream_save(stream);
     cake__stream_notify(stream, "xtrim");
     return count;
@@ -189,28 +213,7 @@ static void run_xadd(cake__resp_call_t *call)
     }
 }
 
-/* ---- Deleting, and setting the last ID --------------------------------------------------------------------------- */
-
-static void run_xdel(cake__resp_call_t *call)
-{
-    cake__stream_t stream;
-    int64_t deleted = 0;
-    if (!cake__stream_open(call, call->argv[1], &stream) || (stream.exists && !cake__args_are_stream_ids(call, 2)))
-        return;
-    for (size_t i = 2; i < call->argc; i++) {
-        cake__stream_id_t id;
-        if (!cake__stream_id_parse(call->argv[i], 0, &id) || !cake__stream_entry_remove(&stream, id))
-            continue;
-        if (cake__stream_id_less(stream.max_deleted_id, id))
-            stream.max_deleted_id = id;
-        deleted++;
-    }
-    if (deleted > 0) {
-        cake__stream_save(&stream);
-        cake__stream_notify(&stream, "xdel");
-    }
-    cake__reply_integer(&call->reply, deleted);
-}
+/* ---- Setting the last ID ----------------------------------------------------------------------------------------- */
 
 /* XSETID has these arguments. */
 typedef struct {
@@ -1401,6 +1404,7 @@ static void run_xinfo_consumers(cake__resp_call_t *call)
 /* ---- Rows -------------------------------------------------------------------------------------------------------- */
 
 #define TRIMMING "(MAXLEN|MINID) [=|~] threshold [LIMIT count]"
+#define POLICY   "[KEEPREF|DELREF|ACKED]"
 
 /* clang-format off */
 static const cake__command_t xgroup_subcommands[] = {
@@ -1432,8 +1436,11 @@ static const cake__command_t xinfo_subcommands[] = {
 const cake__command_t cake__stream_commands[] = {
     {"xack", run_xack, -4, CMD_WRITE | CMD_ALLOW_OOM | CMD_FAST | CMD_DATASET, GROUP_STREAM,
      {KEY(1, KEY_RW | KEY_UPDATE)}, "key group id...", "Acknowledges pending entries."},
+    {"xackdel", cake__run_xdelex, -6, CMD_WRITE | CMD_ALLOW_OOM | CMD_FAST | CMD_DATASET, GROUP_STREAM,
+     {KEY(1, KEY_RW | KEY_UPDATE | KEY_DELETE)}, "key group " POLICY " IDS numids id...",
+     "Acknowledges pending entries, and deletes them.", .variant = CAKE__STREAM_ACKNOWLEDGES},
     {"xadd", run_xadd, -5, CMD_WRITE | CMD_FAST | CMD_DATASET, GROUP_STREAM, {KEY(1, KEY_RW | KEY_UPDATE)},
-     "key [NOMKSTREAM] [" TRIMMING "] (*|id) (field value)...", "Appends an entry."},
+     "key [NOMKSTREAM] " POLICY " [" TRIMMING "] (*|id) (field value)...", "Appends an entry."},
     {"xautoclaim", run_xautoclaim, -6, CMD_WRITE | CMD_ALLOW_OOM | CMD_FAST | CMD_DATASET, GROUP_STREAM,
      {KEY(1, KEY_RW | KEY_DELETE)},
      "key group consumer min-idle-ms first-id [COUNT count] [JUSTID]",
@@ -1442,8 +1449,11 @@ const cake__command_t cake__stream_commands[] = {
      {KEY(1, KEY_RW | KEY_UPDATE)},
      "key group consumer min-idle-ms id... [IDLE milliseconds] [TIME unix-milliseconds] [RETRYCOUNT count] "
      "[FORCE] [JUSTID] [LASTID id]", "Gives pending entries to a consumer.", .refine_flags = refine_xclaim},
-    {"xdel", run_xdel, -3, CMD_WRITE | CMD_ALLOW_OOM | CMD_FAST | CMD_DATASET, GROUP_STREAM,
+    {"xdel", cake__run_xdel, -3, CMD_WRITE | CMD_ALLOW_OOM | CMD_FAST | CMD_DATASET, GROUP_STREAM,
      {KEY(1, KEY_RW | KEY_DELETE)}, "key id...", "Deletes entries."},
+    {"xdelex", cake__run_xdelex, -5, CMD_WRITE | CMD_ALLOW_OOM | CMD_FAST | CMD_DATASET, GROUP_STREAM,
+     {KEY(1, KEY_RW | KEY_DELETE)}, "key " POLICY " IDS numids id...",
+     "Deletes entries, and considers the groups that still need them."},
     {"xgroup", cake__run_subcommand, -2, CMD_WRITE | CMD_DATASET, GROUP_STREAM, {KEY(2, 0)},
      "", "Manages consumer groups.", .subcommands = xgroup_subcommands},
     {"xinfo", cake__run_subcommand, -2, CMD_READONLY | CMD_DATASET, GROUP_STREAM, {KEY(2, 0)},
@@ -1471,7 +1481,7 @@ const cake__command_t cake__stream_commands[] = {
     {"xsetid", run_xsetid, -3, CMD_WRITE | CMD_FAST | CMD_DATASET, GROUP_STREAM, {KEY(1, KEY_RW | KEY_UPDATE)},
      "key last-id [ENTRIESADDED count] [MAXDELETEDID id]", "Changes the last ID of a stream."},
     {"xtrim", run_xtrim, -4, CMD_WRITE | CMD_ALLOW_OOM | CMD_DATASET, GROUP_STREAM, {KEY(1, KEY_RW | KEY_DELETE)},
-     "key " TRIMMING, "Deletes the oldest entries."},
+     "key " TRIMMING " " POLICY, "Deletes the oldest entries."},
     {NULL},
 };
 /* clang-format on */

@@ -2,7 +2,7 @@
  *
  *      stream.c           the commands                  stream_records.c   reading and writing records
  *      stream_ids.c       IDs in arguments and names    stream_dump.c      DUMP and RESTORE
- *      stream_replies.c   parts of replies
+ *      stream_replies.c   parts of replies              stream_removal.c   deleting entries
  *
  * A stream is one collection of a dataset, so replication, snapshots, rollback and COPY need no code for streams. The
  * members of the collection are *records*, sorted by name:
@@ -217,6 +217,26 @@ void cake__stream_pending_assign(const cake__stream_t *stream, const cake__strea
                                  const cake__stream_pending_t *pending);
 void cake__stream_pending_remove(const cake__stream_t *stream, uint64_t group_number,
                                  const cake__stream_pending_t *pending);
+
+/* ---- Deleting entries (stream_removal.c) ------------------------------------------------------------------------- */
+
+/* A group *references* an entry that it has yet to deliver, or that is pending. */
+typedef enum cake__stream_policy {
+    CAKE__STREAM_NO_POLICY, /* The command works as with KEEPREF. */
+    CAKE__STREAM_KEEPREF,   /* A deleted entry stays pending. */
+    CAKE__STREAM_DELREF,    /* A deleted entry is no longer pending in any group. */
+    CAKE__STREAM_ACKED,     /* A referenced entry is not deleted. */
+} cake__stream_policy_t;
+
+enum { CAKE__STREAM_ACKNOWLEDGES = 1 }; /* XACKDEL has this variant. */
+
+/* Returns false if the argument names no policy, or if *policy is already set. */
+bool cake__stream_policy_parse(cake_slice_t arg, cake__stream_policy_t *policy);
+/* Removes at most `most` entries of a scan that begins at the oldest one, and returns their number. */
+size_t cake__stream_trim_with_policy(cake__stream_t *stream, cake__stream_scan_t scan, size_t most,
+                                     cake__stream_policy_t policy);
+void cake__run_xdel(cake__resp_call_t *call);
+void cake__run_xdelex(cake__resp_call_t *call);
 
 /* ---- Replies and events (stream_replies.c) ----------------------------------------------------------------------- */
 

@@ -158,25 +158,36 @@ static void run_digest(cake__resp_call_t *call)
         cake__reply_text(&call->reply, digest.text);
 }
 
+/* The conditions IFEQ, IFNE, IFDEQ and IFDNE have the numbers 0 to 3, which consist of these bits. */
+enum { IS_NEGATED = 1, HAS_DIGEST = 2 };
+
+/* Reads the string in argument 1, and compares it. A missing key differs from every value. Returns false after an error
+ * reply, or if the transaction has paused. */
+static bool test_string(cake__resp_call_t *call, unsigned condition, cake_slice_t expected, cake__string_t *string,
+                        bool *is_true)
+{
+    const bool has_digest = (condition & HAS_DIGEST) != 0;
+    digest_t digest = {0};
+    if ((has_digest && !check_digest(call, expected)) || !cake__require_atomic(call) ||
+        !cake__read_string(call, call->argv[1], string) ||
+        (has_digest && string->exists && !compute_digest(call, string->text, &digest)))
+        return false;
+    const bool is_equal = string->exists && (has_digest ? cake__arg_is(expected, digest.text)
+                                                        : cake__slice_equal(expected, string->text));
+    *is_true = is_equal != ((condition & IS_NEGATED) != 0);
+    return true;
+}
+
 static void delete_on_condition(cake__resp_call_t *call)
 {
-    enum { IS_NEGATED = 1, HAS_DIGEST = 2 }; /* The index of a name has these bits. */
     static const char *const names[] = {"ifeq", "ifne", "ifdeq", "ifdne", NULL};
-    const int index = cake__arg_index(call->argv[2], names);
-    const bool has_digest = ((unsigned)index & HAS_DIGEST) != 0, is_negated = ((unsigned)index & IS_NEGATED) != 0;
-    const cake_slice_t key = call->argv[1], expected = call->argv[3];
+    const int condition = cake__arg_index(call->argv[2], names);
     cake__string_t string;
-    digest_t digest;
-    if ((index < 0 && !cake__syntax_error(call)) || (has_digest && !check_digest(call, expected)) ||
-        !cake__require_atomic(call) || !cake__read_string(call, key, &string))
-        return;
-    if (!string.exists) {
-        cake__reply_integer(&call->reply, 0);
-    } else if (!has_digest || compute_digest(call, string.text, &digest)) {
-        const bool is_equal =
-            has_digest ? cake__arg_is(expected, digest.text) : cake__slice_equal(expected, string.text);
-        cake__reply_integer(&call->reply, is_equal != is_negated && cake__delete(call, key));
-    }
+    bool is_true = false;
+    if (condition < 0)
+        (void)cake__syntax_error(call);
+    else if (test_string(call, (unsigned)condition, call->argv[3], &string, &is_true))
+        cake__reply_integer(&call->reply, is_true && string.exists && cake__delete(call, call->argv[1]));
 }
 
 static void run_delex(cake__resp_call_t *call)
@@ -196,8 +207,9 @@ static unsigned refine_delex(const cake__command_t *command, const cake_slice_t 
 /* ---- SET and its relatives --------------------------------------------------------------------------------------- */
 
 /* The options of SET, MSETEX and GETEX have one bit each. The lowest four bits follow cake__time_unit_t. */
-enum { TIMES = 15, IF_EQUAL = 16, IF_MISSING = 32, IF_EXISTS = 64, GET_OLD = 128, KEEP_TTL = 256, PERSIST = 512 };
-enum { CONDITIONS = IF_EQUAL | IF_MISSING | IF_EXISTS, TTL_OPTIONS = TIMES | KEEP_TTL | PERSIST };
+enum { TIMES = 15, IF_MISSING = 16, IF_EXISTS = 32, GET_OLD = 64, KEEP_TTL = 128, PERSIST = 256, IF_EQUAL = 512 };
+enum { COMPARISONS = 15 * IF_EQUAL }; /* The four conditions of test_string follow each other. */
+enum { CONDITIONS = COMPARISONS | IF_MISSING | IF_EXISTS, TTL_OPTIONS = TIMES | KEEP_TTL | PERSIST };
 
 typedef struct {
     unsigned flags;
@@ -208,20 +220,20 @@ typedef struct {
 /* Parses the options from argument `i` on. */
 static bool parse_options(cake__resp_call_t *call, size_t i, unsigned allowed, set_options_t *out)
 {
-    static const char *const names[] = {"ex", "px",  "exat",    "pxat",    "ifeq", "nx",
-                                        "xx", "get", "keepttl", "persist", NULL};
+    static const char *const names[] = {"ex",      "px",      "exat", "pxat", "nx",    "xx",    "get",
+                                        "keepttl", "persist", "ifeq", "ifne", "ifdeq", "ifdne", NULL};
     cake_slice_t time = {0};
     *out = (set_options_t){0};
     for (; i < call->argc; i++) {
         int at = cake__arg_index(call->argv[i], names);
         unsigned option = at < 0 ? 0 : (1u << at) & allowed;
-        bool has_value = (option & (TIMES | IF_EQUAL)) != 0;
+        bool has_value = (option & (TIMES | COMPARISONS)) != 0;
         out->flags |= option;
         if (option == 0 || (has_value && ++i == call->argc) || __builtin_popcount(out->flags & CONDITIONS) > 1 ||
             __builtin_popcount(out->flags & TTL_OPTIONS) > 1)
             return cake__syntax_error(call);
         if (has_value)
-            *(option == IF_EQUAL ? &out->expected : &time) = call->argv[i];
+            *((option & COMPARISONS) != 0 ? &out->expected : &time) = call->argv[i];
     }
     return (out->flags & TIMES) == 0 ||
            cake__arg_expiry(call, time, (cake__time_unit_t)__builtin_ctz(out->flags), 1, &out->expires_ms);
@@ -265,14 +277,17 @@ static void set_generic(cake__resp_call_t *call, const set_options_t *options)
     const cake_slice_t key = call->argv[1];
     cake__string_t old = {0};
     bool is_allowed = true;
-    if (((options->flags & (IF_MISSING | GET_OLD | IF_EQUAL)) != 0 && call->txn->as_of == 0 &&
-         !cake__require_atomic(call)) ||
-        ((options->flags & (GET_OLD | IF_EQUAL)) != 0 && !cake__read_string(call, key, &old)))
+    if ((options->flags & COMPARISONS) != 0) {
+        if (!test_string(call, (unsigned)__builtin_ctz(options->flags / IF_EQUAL), options->expected, &old,
+                         &is_allowed))
+            return;
+    } else if (((options->flags & (IF_MISSING | GET_OLD)) != 0 && call->txn->as_of == 0 &&
+                !cake__require_atomic(call)) ||
+               ((options->flags & GET_OLD) != 0 && !cake__read_string(call, key, &old))) {
         return;
-    if ((options->flags & IF_EQUAL) != 0)
-        is_allowed = old.exists && cake__slice_equal(old.text, options->expected);
-    else if ((options->flags & CONDITIONS) != 0)
+    } else if ((options->flags & CONDITIONS) != 0) {
         is_allowed = do_keys_qualify(call, 1, 2, options->flags);
+    }
     if (is_allowed)
         put_pair(call, 1, options);
     if ((options->flags & GET_OLD) != 0)
@@ -295,7 +310,8 @@ static void run_set(cake__resp_call_t *call)
 static inline unsigned refine_options(const cake__command_t *command, const cake_slice_t *argv, size_t argc,
                                       size_t first)
 {
-    static const char *const read_value[] = {"get", "ifeq", NULL}, *const read_key[] = {"nx", "xx", "keepttl", NULL};
+    static const char *const read_value[] = {"get", "ifeq", "ifne", "ifdeq", "ifdne", NULL};
+    static const char *const read_key[] = {"nx", "xx", "keepttl", NULL};
     unsigned flags = command->flags;
     for (size_t i = first; i < argc; i++) {
         if (cake__arg_is(argv[i], "ex") || cake__arg_is(argv[i], "px")) {
@@ -686,9 +702,10 @@ const cake__command_t cake__string_commands[] = {
      "key milliseconds value", "Writes a string with a TTL in milliseconds.", .variant = CAKE__PX},
     {"set", run_set, -3, CMD_WRITE | CMD_BLIND | CMD_STRONG | CMD_IGNORES_VALUE, GROUP_STRING,
      {KEY(1, KEY_RW | KEY_ACCESS | KEY_UPDATE | KEY_VARIABLE)},
-     "key value [NX|XX|IFEQ expected] [GET] [" CAKE__EXPIRY_SYNTAX "|KEEPTTL]",
+     "key value [NX|XX|IFEQ expected|IFNE expected|IFDEQ digest|IFDNE digest] [GET] "
+     "[" CAKE__EXPIRY_SYNTAX "|KEEPTTL]",
      "Writes a string, replacing a key of any type.",
-     .refine_flags = refine_set, .doc_in_data = "without `NX`, `GET`, `IFEQ`",
+     .refine_flags = refine_set, .doc_in_data = "without `NX`, `GET` or a comparison",
      .doc_right = "write (read for some options)"},
     {"setex", run_setex, 4, CMD_WRITE | CMD_BLIND | CMD_STRONG | CMD_IGNORES_VALUE, GROUP_STRING,
      {KEY(1, KEY_OW | KEY_UPDATE)}, "key seconds value", "Writes a string with a TTL in seconds.", .variant = CAKE__EX},
