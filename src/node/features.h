@@ -54,7 +54,8 @@
  *   READ_BARRIERS     answers read barriers (store/reading/barrier.h), and runs them for forwarded requests
  *   REPLACED_DISKS    lists the replaced disks of the replicas when it exchanges registries
  *                     (store/replicas/registry.c)
- *   BACKDATING        obeys cake_write_options_t.as_of in forwarded calls of data types and Redis commands */
+ *   BACKDATING        obeys cake_write_options_t.as_of in forwarded calls of data types and Redis commands
+ *   DELETIONS         applies the effect that carries the deletions of moving buckets (types/dataset/deletions.h) */
 #define CAKE__FEATURES(X)                                                                                              \
     X(TELLS, 0, "versions")                                                                                            \
     X(SETTLES, 1, "settling")                                                                                          \
@@ -83,7 +84,8 @@
     X(KEYSPACE_CHANGES, 39, "changes and deletions of sharded keyspaces")                                              \
     X(READ_BARRIERS, 40, "consistency levels for scans and types")                                                     \
     X(REPLACED_DISKS, 41, "lists of replaced disks")                                                                   \
-    X(BACKDATING, 42, "restores of missing keys into shards")
+    X(BACKDATING, 42, "restores of missing keys into shards")                                                          \
+    X(DELETIONS, 43, "watches across moves of buckets")
 
 typedef enum cake__feature {
 #define CAKE__FEATURE_ENUM(name, bit, text) CAKE__FEATURE_##name = (bit),

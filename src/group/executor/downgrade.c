@@ -69,8 +69,9 @@ void cake__downgrade_tick(cake_groups_t *groups)
 bool cake__downgrade_allows_effects(const cake_group_t *group, const cake__group_peer_t *peer, cake_slice_t effects)
 {
     const cake__executor_t *executor = cake__group_executor(group);
-    const cake__feature_t feature =
-        is_known_to_lack(peer, CAKE__FEATURE_RANGES) ? CAKE__FEATURE_RANGES : CAKE__FEATURE_PIPELINES;
+    const cake__feature_t feature = is_known_to_lack(peer, CAKE__FEATURE_RANGES)      ? CAKE__FEATURE_RANGES
+                                    : is_known_to_lack(peer, CAKE__FEATURE_PIPELINES) ? CAKE__FEATURE_PIPELINES
+                                                                                      : CAKE__FEATURE_DELETIONS;
     return !is_known_to_lack(peer, feature) || executor == NULL || executor->need_feature == NULL ||
            !executor->need_feature(effects, feature);
 }

@@ -124,7 +124,7 @@ struct cake__executor {
     /* Returns false if the effects only maintain the records of nodes. NULL means that no effects are of that kind. */
     bool (*is_client_write)(cake_slice_t effects);
     /* Returns whether a node that lacks the feature, and all later ones, cannot apply the effects. The feature is
-     * RANGES or PIPELINES. NULL means that all nodes can apply all effects. */
+     * RANGES, PIPELINES or DELETIONS. NULL means that all nodes can apply all effects. */
     bool (*need_feature)(cake_slice_t effects, cake__feature_t feature);
     /* Appends the version of the effects that listeners receive (feed.h). NULL means that they receive everything. */
     void (*abridge)(cake_slice_t effects, cake__buf_t *out);

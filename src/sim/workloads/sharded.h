@@ -7,6 +7,7 @@
  *   sharded_moves.c     orders further moves, and aims requests and faults at them
  *   sharded_programs.h  compares random commands and scripts with an unsharded database
  *   sharded_swaps.c     exchanges two databases with SWAPDB
+ *   sharded_watches.c   watches missing keys while their buckets move
  *   check_shards.c      checks the owners of the buckets, and the final state of the shards
  *
  * The requests of the kind CAKE__DEMAND_SPREAD use four further families of keys, each of which spans several slots:
@@ -47,6 +48,12 @@ typedef enum cake__spread_verb {
     CAKE__RAISE_COUNTER,
     CAKE__FOLLOW_COUNTER, /* If the target is 1, the script only reads. */
 
+    /* Only sharded_watches.c sends the next four verbs. Their target is the number of the watch. */
+    CAKE__WATCH_MISSING, /* The request `element` has changed the key, unless that number is 0. */
+    CAKE__EXEC_WATCHED,  /* The client has held the transaction back until the tick `element`. */
+    CAKE__TOUCH_WATCHED,
+    CAKE__TOUCH_NEIGHBOR,
+
     /* Only sharded_swaps.c sends the remaining verbs. They store the generation of their reply in `element`. */
     CAKE__SWAP_DATABASES,
     CAKE__READ_GENERATION,
@@ -61,6 +68,7 @@ typedef struct cake__sharded_run {
     bool uses_api;
     bool swaps; /* The nodes also have swapped_dbs. */
     unsigned swapped_dbs[2];
+    bool watches;
     bool mixes_pipelines;
     bool crosses_slots;             /* The scripts on the logs, the moves and the blocked clients use several slots. */
     uint32_t episode_one_in;        /* Of this many steps, one starts an episode. The value 0 means none. */
@@ -134,6 +142,11 @@ void cake__add_swap_commands(cake__pipeline_t *pipeline, cake__demand_t *demand)
 void cake__check_swap_reply(cake__consistent_run_t *run, cake__demand_t *demand, cake_slice_t bytes);
 /* Checks the keys after the faults. Time passes in this function. */
 void cake__end_swaps(cake__consistent_run_t *run);
+
+/* sharded_watches.c */
+void cake__start_watch(cake__consistent_run_t *run, cake__trial_node_t *node);
+void cake__add_watch_commands(cake__pipeline_t *pipeline, cake__demand_t *demand);
+void cake__check_watch_reply(cake__consistent_run_t *run, const cake__demand_t *demand, cake_slice_t bytes);
 
 /* check_shards.c */
 /* Logs the envelope that the leader has just run, at the level debug. */

@@ -132,6 +132,8 @@ void cake__add_spread_commands(cake__pipeline_t *pipeline, cake__demand_t *deman
     const unsigned salt = run->sharded->salt;
     if (demand->verb >= CAKE__SWAP_DATABASES)
         cake__add_swap_commands(pipeline, demand);
+    else if (demand->verb >= CAKE__WATCH_MISSING)
+        cake__add_watch_commands(pipeline, demand);
     else if (demand->verb > CAKE__SPREAD_VERBS)
         cake__add_program_commands(pipeline, demand);
     else if (demand->verb == CAKE__TRANSFER)
@@ -309,6 +311,10 @@ void cake__check_spread_reply(cake__consistent_run_t *run, cake__demand_t *deman
 {
     if (demand->verb >= CAKE__SWAP_DATABASES) {
         cake__check_swap_reply(run, demand, bytes);
+        return;
+    }
+    if (demand->verb >= CAKE__WATCH_MISSING) {
+        cake__check_watch_reply(run, demand, bytes);
         return;
     }
     if (demand->verb == CAKE__RUN_PROGRAM) {

@@ -11,7 +11,7 @@ cake__dataset_t *cake__dataset_new(const cake_alloc_t *alloc)
     cake__dataset_t *dataset = cake__calloc(alloc, 1, sizeof *dataset);
     if (dataset == NULL)
         return NULL;
-    dataset->alloc = alloc;
+    dataset->alloc = dataset->deletions.alloc = alloc;
     cake__garbage_init(&dataset->garbage, alloc);
     for (unsigned db = 0; db < CAKE__DATASET_DBS; db++) {
         if ((dataset->dbs[db] = cake__database_new(alloc, db, 0)) == NULL) {
@@ -39,6 +39,7 @@ void cake__dataset_free(cake__dataset_t *dataset)
         cake__garbage_add(&dataset->garbage,
                           (cake__garbage_item_t){dataset->dbs[db], CAKE__GARBAGE_DATABASE, CAKE__NO_PART}, 0);
     cake__garbage_free(&dataset->garbage);
+    cake__deletions_free(&dataset->deletions);
     cake__free(dataset->alloc, (void *)dataset->superseded);
     cake__free(dataset->alloc, dataset->undo);
     cake__free(dataset->alloc, dataset);
@@ -170,6 +171,8 @@ int cake__dataset_change(cake__dataset_t *dataset, const cake__effect_t *effect)
     case CAKE__EFFECT_AUTHOR:
     case CAKE__EFFECT_SLOW:
         return 0;
+    case CAKE__EFFECT_DELETIONS: /* The dataset does not own the buckets yet, so a rollback need not undo this. */
+        return cake__deletions_import(&dataset->deletions, effect->db, effect->value) ? 0 : CAKE_ECORRUPT;
     case CAKE__EFFECT_SWAP:
         swap_databases(dataset, effect->db, (unsigned)effect->other_db);
         return 0;

@@ -5,6 +5,7 @@
  *   members.c    changes of collections                       checksum.h   the running checksum
  *   steps.h      the undo log, commits and rollbacks          garbage.h    freeing memory
  *   database.c   the indexes of a database                    usage.h      the uses of a key, for eviction
+ *   deletions.h  the latest deletions, for WATCH
  *
  *      dataset ──▶ database ──▶ key table (key_table.h) ──▶ object (object.h)
  *
@@ -18,6 +19,7 @@
 #ifndef CAKE_TYPES_DATASET_H
 #define CAKE_TYPES_DATASET_H
 
+#include "types/dataset/deletions.h"
 #include "types/dataset/effects.h"
 #include "types/dataset/key_table.h"
 #include "types/encoding/slot.h"
@@ -25,9 +27,8 @@
 /* Cloning this many bytes takes about as long as any other change. */
 #define CAKE__CLONED_BYTES_PER_STEP 256u
 
-#define CAKE__DATASET_META     16u /* This hidden database holds scripts, functions, settings and subscriptions. */
-#define CAKE__DATASET_DBS      (CAKE__DATASET_META + 1)
-#define CAKE__DELETION_BUCKETS 4096u
+#define CAKE__DATASET_META 16u /* This hidden database holds scripts, functions, settings and subscriptions. */
+#define CAKE__DATASET_DBS  (CAKE__DATASET_META + 1)
 #define CAKE__STAMPED_BYTES                                                                                            \
     (512u << 10)                    /* A commit visits the keys of a flushed or swapped database up to this size. */
 #define CAKE__STREAM_ENTRY_TAG 0xf0 /* The name of a stream's entry begins with at least this byte. */
@@ -90,8 +91,7 @@ typedef struct cake__dataset {
     uint64_t superseded_bytes;
 
     cake__garbage_t garbage;
-    /* A key with one of these hashes was last deleted by this version, or earlier if a snapshot was loaded. */
-    uint64_t deleted[CAKE__DELETION_BUCKETS];
+    cake__deletions_t deletions;
 } cake__dataset_t;
 
 /* Returns how many names in an order by name are less than this name. */
@@ -152,10 +152,10 @@ void cake__dataset_end_command(cake__dataset_t *dataset);
 void cake__dataset_commit(cake__dataset_t *dataset);
 /* Undoes the provisional changes. If there is no memory for that, the dataset is broken. */
 void cake__dataset_roll_back(cake__dataset_t *dataset);
-/* Returns whether the key may have changed since a version, at which it did or did not exist. As for WATCH in Redis,
- * the work of consumer groups does not count as a change of a stream. */
-bool cake__dataset_has_changed(const cake__dataset_t *dataset, unsigned db, cake_slice_t key, uint64_t version,
-                               bool has_existed);
+/* Returns whether the key has changed since a version, at which it did or did not exist. As for WATCH in Redis, the
+ * work of consumer groups does not count as a change of a stream. */
+cake__key_change_t cake__dataset_change_since(const cake__dataset_t *dataset, unsigned db, cake_slice_t key,
+                                              uint64_t version, bool has_existed);
 
 /* database.c */
 /* Adds about `most` further keys to the order by name. Returns 0 or CAKE_ENOMEM. */

@@ -239,9 +239,11 @@ static void assert_changes_reported(const model_t *before, const model_t *after,
         const cake_slice_t name = cake__slice_str(names[i % KEYS]);
         if (old_key->value.exists != key->value.exists || old_key->value.expires_ms != key->value.expires_ms ||
             old_key->value.len != key->value.len || count_members(old_key) != count_members(key))
-            assert_true(
-                cake__dataset_has_changed(dataset, i / KEYS, name, dataset->version - 1, old_key->value.exists));
-        assert_false(cake__dataset_has_changed(dataset, i / KEYS, name, dataset->version, key->value.exists));
+            assert_int_not_equal(
+                cake__dataset_change_since(dataset, i / KEYS, name, dataset->version - 1, old_key->value.exists),
+                CAKE__KEY_UNCHANGED);
+        assert_int_equal(cake__dataset_change_since(dataset, i / KEYS, name, dataset->version, key->value.exists),
+                         CAKE__KEY_UNCHANGED);
     }
 }
 

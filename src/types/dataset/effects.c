@@ -24,6 +24,7 @@ static const uint8_t members_of[] = {
     [CAKE__EFFECT_EXTEND] = KEY | VALUE | EXPIRY | ENDS,
     [CAKE__EFFECT_TRIM] = KEY | ENDS,
     [CAKE__EFFECT_COPY] = KEY | NAME | OTHER_DB,
+    [CAKE__EFFECT_DELETIONS] = VALUE,
 };
 
 static uint8_t *store_string(uint8_t *to, cake_slice_t text)

@@ -27,8 +27,10 @@ typedef enum cake__effect_type {
     CAKE__EFFECT_EXTEND, /* value, expires_ms, head, tail: The string, which may be missing, grows to `head` bytes with
                            * zeros, and then gets the value. `tail` is 0. */
     CAKE__EFFECT_TRIM,   /* head, tail: A list, a stream or a sorted set keeps only its first and its last members. */
-    /* The remaining type requires the feature PIPELINES on all nodes. */
+    /* The next type requires the feature PIPELINES on all nodes. */
     CAKE__EFFECT_COPY, /* name, other_db: That key of that database is copied to this key, which must not exist. */
+    /* The next type requires the feature DELETIONS on all nodes. */
+    CAKE__EFFECT_DELETIONS, /* value: Arriving buckets bring their latest deletions (deletions.h). No key changes. */
 } cake__effect_type_t;
 
 typedef struct cake__effect {
@@ -49,7 +51,8 @@ typedef struct cake__effect {
 static inline bool cake__effect_changes_keys(const cake__effect_t *effect)
 {
     return effect->type != CAKE__EFFECT_MESSAGE && effect->type != CAKE__EFFECT_COMMIT &&
-           effect->type != CAKE__EFFECT_AUTHOR && effect->type != CAKE__EFFECT_SLOW;
+           effect->type != CAKE__EFFECT_AUTHOR && effect->type != CAKE__EFFECT_SLOW &&
+           effect->type != CAKE__EFFECT_DELETIONS;
 }
 
 typedef struct cake__effect_writer {

@@ -224,8 +224,8 @@ int cake__dataset_load(cake__dataset_t *dataset, uint64_t bytes, int (*read)(voi
         bytes -= LENGTH_BYTES + len;
     }
     cake__buf_free(&block);
-    for (size_t i = 0; i < CAKE__DELETION_BUCKETS; i++)
-        dataset->deleted[i] = dataset->version;
+    for (unsigned db = 0; db < CAKE__DELETION_DBS; db++)
+        cake__deletions_forget(&dataset->deletions, db, dataset->version);
     dataset->unsaved_count = 0;
     return err == 0 && dataset->misfit_count > 0 ? CAKE_ECORRUPT : err;
 }

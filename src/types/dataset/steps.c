@@ -272,20 +272,20 @@ static bool undo_handover(cake__dataset_t *dataset, cake__undo_t *step)
 
 /* ---- Versions ---------------------------------------------------------------------------------------------------- */
 
-static size_t bucket_of(unsigned db, cake_slice_t key)
-{
-    return (size_t)((cake__hash_bytes(key.data, key.len) + db) % CAKE__DELETION_BUCKETS);
-}
-
-bool cake__dataset_has_changed(const cake__dataset_t *dataset, unsigned db, cake_slice_t key, uint64_t version,
-                               bool has_existed)
+cake__key_change_t cake__dataset_change_since(const cake__dataset_t *dataset, unsigned db, cake_slice_t key,
+                                              uint64_t version, bool has_existed)
 {
     const cake__object_t *object = cake__dataset_find(dataset, db, key);
     if (object == NULL)
-        return has_existed || dataset->deleted[bucket_of(db, key)] > version;
+        return has_existed ? CAKE__KEY_CHANGED : cake__deletions_find(&dataset->deletions, db, key, version);
     const uint64_t changed =
         object->kind == CAKE__KEY_STREAM ? cake__object_collection(object)->watched_version : object->version;
-    return changed > version || dataset->dbs[db]->version > version;
+    return changed > version || dataset->dbs[db]->version > version ? CAKE__KEY_CHANGED : CAKE__KEY_UNCHANGED;
+}
+
+static void stamp_deletion(cake__dataset_t *dataset, unsigned db, const cake__object_t *object)
+{
+    cake__deletions_add(&dataset->deletions, db, cake__object_key(object), dataset->highest_version);
 }
 
 /* A stream that has handed over its body is stamped under its new name. */
@@ -300,18 +300,16 @@ static void stamp_object(const cake__dataset_t *dataset, const cake__undo_t *ste
         stream->watched_version = dataset->version;
 }
 
-/* Notes that the keys of a database have left the number `db`. If the database is large or unknown (NULL), all missing
- * keys count as deleted. */
+/* Notes that the keys of a database have left the number `db`. The database is NULL if it is unknown. */
 static void stamp_departure(cake__dataset_t *dataset, unsigned db, const cake__database_t *database)
 {
     if (database == NULL || database->bytes > CAKE__STAMPED_BYTES) {
-        for (size_t i = 0; i < CAKE__DELETION_BUCKETS; i++)
-            dataset->deleted[i] = dataset->highest_version;
+        cake__deletions_forget(&dataset->deletions, db, dataset->highest_version);
         return;
     }
     cake__key_walk_t walk = cake__key_table_walk(&database->objects, 0, CAKE__HASH_END);
     for (const cake__object_t *object; (object = cake__key_table_next(&walk)) != NULL;)
-        dataset->deleted[bucket_of(db, cake__object_key(object))] = dataset->highest_version;
+        stamp_deletion(dataset, db, object);
 }
 
 /* Later steps of the same commit may have changed the two databases since the swap. */
@@ -326,11 +324,11 @@ static void stamp_swap(cake__dataset_t *dataset, const cake__undo_t *step)
 static void stamp_step(cake__dataset_t *dataset, const cake__undo_t *step)
 {
     if (step->kind == CAKE__STEP_HANDOVER)
-        dataset->deleted[bucket_of(step->other_db, cake__object_key(step->item))] = dataset->highest_version;
+        stamp_deletion(dataset, step->other_db, step->item);
     if (step->object != NULL)
         stamp_object(dataset, step);
     else if (step->kind == CAKE__STEP_OBJECT)
-        dataset->deleted[bucket_of(step->db, cake__object_key(step->item))] = dataset->highest_version;
+        stamp_deletion(dataset, step->db, step->item);
     else if (step->kind == CAKE__STEP_FLUSH)
         stamp_departure(dataset, step->db, step->item);
     else if (step->kind == CAKE__STEP_SWAP)

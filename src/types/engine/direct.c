@@ -61,7 +61,7 @@ static bool spend_unlogged(cake__txn_t *txn, size_t operations)
 /* A commit visits the keys of a small database that has been flushed or swapped, or else all deletion counters. */
 static size_t count_stamps(const cake__database_t *database)
 {
-    return database->bytes > CAKE__STAMPED_BYTES ? CAKE__DELETION_BUCKETS / 256 : database->objects.count / 4;
+    return database->bytes > CAKE__STAMPED_BYTES ? 1 : database->objects.count / 4;
 }
 
 void cake__direct_apply(cake__txn_t *txn, const cake__effect_t *effect)

@@ -112,7 +112,7 @@ static bool has_changed(const cake__runner_t *runner, cake_slice_t key, uint64_t
     const cake__object_t *object = cake__dataset_find(dataset, runner->direct.db, key);
     return (object != NULL && object->version > version) || version < runner->first_version ||
            version < runner->shard_state.stored.arrival_version ||
-           cake__dataset_has_changed(dataset, runner->direct.db, key, version, false);
+           cake__dataset_change_since(dataset, runner->direct.db, key, version, false) != CAKE__KEY_UNCHANGED;
 }
 
 /* The key may have been locked in the known version, which a validation need not consider. */
@@ -305,15 +305,15 @@ static size_t count_keys(cake__txn_t *txn)
 const cake__guard_t cake__shard_guard = {
     admits_key, lists_key, may_drop_key, count_keys, cake__copies_contain, cake__host_call_owner};
 
-/* A transaction may have been acknowledged before its shards have applied it. A listing therefore waits for the
- * transactions that were prepared when it first arrived. */
+/* A transaction may have been acknowledged before its shards have applied it. A listing or a PING therefore waits for
+ * the transactions that were prepared when it first arrived. */
 static bool has_earlier_writes(const cake__shard_state_t *shard_state, uint64_t version)
 {
     CAKE_LIST_FOR_EACH(link, &shard_state->prepared)
     {
         const cake__prepared_t *prepared = CAKE_CONTAINER_OF(link, cake__prepared_t, link);
-        if (prepared->kind != CAKE__LOCKS_KEYS ||
-            (prepared->has_effects && (version == 0 || prepared->version <= version)))
+        if (prepared->has_effects &&
+            (prepared->kind != CAKE__LOCKS_KEYS || version == 0 || prepared->version <= version))
             return true;
     }
     return false;

@@ -197,12 +197,15 @@ cake_slice_t cake__host_call_owner(cake__txn_t *txn, cake_slice_t key, const cak
     return call_for_reply(txn, CAKE__REMOTE_COMMAND, key, argv, argc, protocol);
 }
 
-bool cake__host_check_watch(cake__runner_t *runner, const cake__key_read_t *watch)
+cake__key_change_t cake__host_check_watch(cake__runner_t *runner, const cake__key_read_t *watch)
 {
     cake__remote_call_begin(&cake__host_of(runner)->call, CAKE__REMOTE_WATCH, watch->db, watch->key);
     cake__key_read_encode(watch, &cake__host_of(runner)->call);
     const cake_slice_t result = cake__host_call(runner);
-    return result.len > 0 && *(const uint8_t *)result.data != 0;
+    const unsigned code = result.len > 0 ? *(const uint8_t *)result.data : 0;
+    return code == 0                     ? CAKE__KEY_UNCHANGED
+           : code == CAKE__WATCH_UNKNOWN ? CAKE__KEY_MAY_HAVE_CHANGED
+                                         : CAKE__KEY_CHANGED;
 }
 
 /* ---- Commands ---------------------------------------------------------------------------------------------------- */

@@ -44,9 +44,8 @@ static bool is_queued(const cake__runner_t *runner, uint64_t db, cake_slice_t ke
            !is_deferred(outflow, key);
 }
 
-static void queue_block(cake__runner_t *runner, cake__effect_writer_t *block)
+static void end_block(cake__runner_t *runner, cake__effect_writer_t *block, cake__buf_t *blocks)
 {
-    cake__buf_t *blocks = &runner->shard_state.outflow.blocks;
     if (block->bytes.len > 0) {
         cake__effect_write(block, &(cake__effect_t){CAKE__EFFECT_COMMIT, .version = runner->direct.dataset->version});
         cake__put_u32(blocks, (uint32_t)block->bytes.len);
@@ -63,7 +62,7 @@ static void queue_again(cake__runner_t *runner, cake__effect_writer_t *block, ca
     cake__outflow_t *outflow = &runner->shard_state.outflow;
     const cake__object_t *object = cake__dataset_find(runner->direct.dataset, outflow->move.db, key);
     cake__effect_write(block, &(cake__effect_t){CAKE__EFFECT_DELETE, outflow->move.db, key});
-    queue_block(runner, block);
+    end_block(runner, block, &outflow->blocks);
     if (object == NULL)
         return;
     if (is_large(&runner->shard_state, outflow->blocks.len - start + cake__object_bytes(object)))
@@ -98,7 +97,7 @@ static void queue_effects(cake__runner_t *runner, cake_slice_t effects, bool has
         else if (is_wanted && is_new_key)
             queue_again(runner, &block, effect.key, queued);
     }
-    queue_block(runner, &block);
+    end_block(runner, &block, &outflow->blocks);
     cake__buf_free(&block.bytes);
     outflow->backlog += outflow->blocks.len - queued;
 }
@@ -291,6 +290,21 @@ static uint32_t next_epoch(const cake__shard_state_t *shard_state, const cake__m
     return cake__epoch_after(highest);
 }
 
+/* The last block of the stream lets the target decide about the watches of missing keys. */
+static void put_deletions(cake__runner_t *runner, const cake__move_t *move, cake__buf_t *stream)
+{
+    cake__effect_writer_t block = {.bytes.alloc = stream->alloc};
+    cake__buf_t exported = {.alloc = stream->alloc};
+    cake__deletions_export(&runner->direct.dataset->deletions, move->db, &move->buckets,
+                           runner->shard_state.stored.horizons[move->db], &exported);
+    cake__effect_write(&block,
+                       &(cake__effect_t){CAKE__EFFECT_DELETIONS, move->db, .value = cake__buf_slice(&exported)});
+    if (exported.err == 0)
+        end_block(runner, &block, stream);
+    cake__buf_free(&exported);
+    cake__buf_free(&block.bytes);
+}
+
 bool cake__serve_seal(cake__runner_t *runner)
 {
     cake__shard_state_t *shard_state = &runner->shard_state;
@@ -318,6 +332,8 @@ bool cake__serve_seal(cake__runner_t *runner)
                                        .epoch = next_epoch(shard_state, move),
                                        .buckets = move->buckets};
     cake__put_bytes(&invocation->data, rest.data, rest.len);
+    if (runner->has_deletions_effect)
+        put_deletions(runner, move, &invocation->data);
     invocation->verdict.epoch = prepared.epoch;
     cake__outflow_end(shard_state);
     shard_state->closed_until_ns = 0;

@@ -97,13 +97,24 @@ static void stage_block(cake__runner_t *runner, cake_slice_t block)
     cake__txn_fail(txn, reader.err);
 }
 
-static void take_buckets(cake__runner_t *runner)
+/* Returns the size of the blocks without the one that has the latest deletions of the buckets. */
+static size_t count_key_bytes(cake_slice_t blocks)
+{
+    size_t bytes = blocks.len;
+    for (cake_slice_t block; cake__dataset_take_block(&blocks, &block);) {
+        if (block.len > 0 && *(const uint8_t *)block.data == CAKE__EFFECT_DELETIONS)
+            bytes -= sizeof(uint32_t) + block.len;
+    }
+    return bytes;
+}
+
+static void take_buckets(cake__runner_t *runner, bool has_deletions)
 {
     const cake__shard_state_t *shard_state = &runner->shard_state;
     const cake__envelope_t *envelope = &shard_state->invocation.envelope;
     cake__stored_state_t state = shard_state->stored;
     uint8_t arrival[CAKE__ARRIVAL_BYTES];
-    state.arrival_version = runner->direct.dataset->version + 1;
+    cake__note_arrival(&state, runner->direct.dataset->version + 1, has_deletions ? 0 : 1u << shard_state->inflow.db);
     cake__store_le(arrival, envelope->peer, sizeof(uint16_t));
     cake__store_le(arrival + sizeof(uint16_t), envelope->source_number, sizeof(uint64_t));
     cake__raw_put(&runner->context.txn, cake__slice_str(CAKE__ARRIVAL_RECORD), cake__slice(arrival, sizeof arrival));
@@ -132,8 +143,9 @@ bool cake__serve_stage(cake__runner_t *runner)
         return cake__decline(runner, CAKE__REFUSED_LOCKED);
     if (envelope->data.len > LOOP_PIECES * shard_state->piece_bytes && !runner->is_on_worker)
         return false;
+    const size_t key_bytes = count_key_bytes(envelope->data);
     const cake__shard_refusal_t refusal = takes && envelope->fence != shard_state->stored.fence ? CAKE__REFUSED_FENCED
-                                          : cake__shard_has_room(runner, envelope->data.len)    ? CAKE__ACCEPTED
+                                          : cake__shard_has_room(runner, key_bytes)             ? CAKE__ACCEPTED
                                                                                                 : CAKE__REFUSED_FULL;
     cake__runner_begin_maintenance(runner);
     if (refusal != CAKE__ACCEPTED)
@@ -144,7 +156,7 @@ bool cake__serve_stage(cake__runner_t *runner)
     if (refusal == CAKE__ACCEPTED && (takes || envelope->data.len > 0))
         cake__resume_versions(runner, version);
     if (takes)
-        take_buckets(runner);
+        take_buckets(runner, key_bytes < envelope->data.len);
     if (!cake__shard_state_end_unit(runner))
         cake__inflow_abandon(shard_state);
     else if (takes)

@@ -6,6 +6,8 @@
 
 #define BYTES_PER_OPERATION 1024u
 
+static const uint8_t watch_results[] = {[CAKE__KEY_CHANGED] = 1, [CAKE__KEY_MAY_HAVE_CHANGED] = CAKE__WATCH_UNKNOWN};
+
 /* ---- Copies ------------------------------------------------------------------------------------------------------ */
 
 static void write_member(cake__txn_t *txn, const cake__object_t *object, const cake__scored_t *member,
@@ -179,7 +181,7 @@ static bool run_call(cake__runner_t *runner, const cake__remote_call_t *call, ca
     else if (call->kind == CAKE__REMOTE_COPY)
         write_copy(txn, call->key, call->args, result);
     else if (cake__key_read_decode(&args, &watch))
-        cake__put_u8(result, cake__runner_is_watch_broken(runner, &watch));
+        cake__put_u8(result, watch_results[cake__watch_check(runner, &watch)]);
     else
         cake__txn_fail(txn, CAKE_EPARSE);
     return cake__is_for_all_shards(call) || call->kind == CAKE__REMOTE_WRITE;

@@ -42,7 +42,8 @@ void cake__reply_values_note(cake__runner_t *runner, const cake__resp_call_t *ca
     /* A change within the current unit has no version yet, and a key that has just moved here keeps its old one. */
     if (direct->effects.bytes.len > direct->command_start ||
         runner->shard_state.stored.arrival_version > runner->entry_version ||
-        cake__dataset_has_changed(direct->dataset, direct->db, call->argv[1], runner->entry_version, true))
+        cake__dataset_change_since(direct->dataset, direct->db, call->argv[1], runner->entry_version, true) !=
+            CAKE__KEY_UNCHANGED)
         return;
     value_t value = {
         runner->session.out.len, cake__object_string(object).len, call->argv[1].len, {(uint8_t)direct->db}};

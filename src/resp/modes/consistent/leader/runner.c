@@ -133,28 +133,6 @@ static void on_expired(cake__direct_t *direct, cake_slice_t key, bool are_fields
 
 /* ---- Commands ---------------------------------------------------------------------------------------------------- */
 
-/* A version outside the current history belongs to commands that a rescue or a deletion of the group has lost. */
-bool cake__runner_is_watch_broken(cake__runner_t *runner, const cake__key_read_t *watch)
-{
-    const cake__shard_state_t *shard_state = &runner->shard_state;
-    runner->direct.db = watch->db;
-    if (shard_state->host.is_active && !cake__shard_state_owns(shard_state, watch->db, cake__bucket_of(watch->key)))
-        return cake__host_check_watch(runner, watch);
-    const bool exists = cake__direct_peek(&runner->context.txn, watch->key) != NULL;
-    return exists != watch->exists || watch->version < runner->first_version ||
-           watch->version > runner->direct.dataset->version ||
-           (!exists && watch->version < shard_state->stored.arrival_version) ||
-           cake__dataset_has_changed(runner->direct.dataset, watch->db, watch->key, watch->version, watch->exists);
-}
-
-static void check_watches(cake__runner_t *runner, cake_slice_t watches)
-{
-    cake__reader_t reader = cake__reader(watches.data, watches.len);
-    for (cake__key_read_t watch; cake__key_read_decode(&reader, &watch);)
-        runner->session.is_watch_broken |= cake__runner_is_watch_broken(runner, &watch);
-    runner->direct.db = runner->session.state.db;
-}
-
 static bool needs_no_memory(const cake__resp_call_t *call)
 {
     return call->command == NULL || !cake__call_may_grow(call);
@@ -163,13 +141,16 @@ static bool needs_no_memory(const cake__resp_call_t *call)
 static void run_transaction(cake__runner_t *runner, const cake__item_t *item, cake__resp_call_t *call)
 {
     cake__session_t *session = &runner->session;
-    check_watches(runner, item->watches);
+    const cake__key_change_t change = cake__watches_check(runner, item->watches);
+    session->is_watch_broken = change == CAKE__KEY_CHANGED;
     cake__put_bytes(&session->queued, item->body.data, item->body.len);
     cake__txn_fail(call->txn, session->queued.err);
     session->state.is_in_multi = true;
     session->state.multi = (cake__multi_t){.count = (size_t)item->count};
     if (runner->direct.is_full && !cake__multi_all(session, needs_no_memory)) {
         cake__reply_error(&call->reply, "EXECABORT Transaction discarded because of: " CAKE__OVER_MAXMEMORY);
+    } else if (change == CAKE__KEY_MAY_HAVE_CHANGED) {
+        cake__reply_error(&call->reply, CAKE__WATCH_TOO_OLD);
     } else {
         cake__multi_exec(call);
         if (!session->is_watch_broken)

@@ -13,6 +13,7 @@
  *   running_script.h   killing a script                   backup_check.c   whether a backup has all buckets
  *   admission.c        the checks before each command     reply_values.c   keeping large replies out of the log
  *   usage_report.c     the keys that followers have read  clones.c         keeping large copies out of the log
+ *   watches.c          whether a watched key has changed
  *
  * A follower uses its runner for the reads of its own clients (group/executor/replica_reads.h). */
 #ifndef CAKE_RESP_MODES_CONSISTENT_LEADER_RUNNER_H
@@ -27,6 +28,10 @@
 
 #define CAKE__SPLIT_PROBLEM                                                                                            \
     "the consistent databases are split into two copies, which reject writes; run: datacake doctor"
+
+#define CAKE__WATCH_TOO_OLD                                                                                            \
+    "EXECABORT Transaction discarded because the history of a watched key is no longer available; repeat it from "     \
+    "WATCH"
 
 #define CAKE__DATASET_CAPABILITIES                                                                                     \
     ((cake__capabilities_t){.allows_atomic = true, .orders_writes = true, .has_dataset = true})
@@ -90,6 +95,7 @@ typedef struct cake__runner {
     size_t referred_bytes;  /* The log leaves out this many bytes of the current request. */
 
     bool has_copy_effect;          /* All nodes can apply the effect COPY. */
+    bool has_deletions_effect;     /* All nodes can apply the effect DELETIONS. */
     uint64_t clone_bytes;          /* The clones between two snapshots may have this size (clones.c). */
     uint64_t earlier_cloned_bytes; /* The dataset had cloned this much before the current request. */
 
@@ -155,10 +161,14 @@ void cake__runner_note_commit(cake__runner_t *runner);
 int cake__runner_end_unit(cake__runner_t *runner);
 /* Fails the current unit of a client if it has added more data than the disks have room for. */
 void cake__runner_check_room(cake__runner_t *runner);
-/* Checks a key of WATCH within the current unit, and selects its database in runner->direct. */
-bool cake__runner_is_watch_broken(cake__runner_t *runner, const cake__key_read_t *watch);
 /* Publishes a keyspace event for a key in the database of runner->direct. */
 void cake__runner_notify(cake__runner_t *runner, char class, const char *event, cake_slice_t key);
+
+/* watches.c */
+/* Checks a key of WATCH within the current unit, and selects its database in runner->direct. */
+cake__key_change_t cake__watch_check(cake__runner_t *runner, const cake__key_read_t *watch);
+/* Checks all watches of a transaction, and selects the database of the session again. */
+cake__key_change_t cake__watches_check(cake__runner_t *runner, cake_slice_t watches);
 
 /* admission.c */
 extern const cake__mode_t cake__runner_mode;

@@ -234,7 +234,7 @@ static void a_watch_fails_after_a_rescue(void **state)
     wait_ms(&site.test, 5000);
     assert_int_equal(cake_group_rescue(redis_group_on(&site, 3)), 0);
     pipeline_t later = send_commands(&site, 3, "INCR visits\r\nINCR visits\r\nWATCH balance\r\n");
-    assert_string_equal(run_watching(&site, &earlier), "*-1\r\n");
+    assert_string_equal(run_watching(&site, &earlier), "-" CAKE__WATCH_TOO_OLD "\r\n");
     assert_string_equal(run_watching(&site, &later), "*1\r\n:2\r\n");
     test_close(&site.test);
 }
@@ -247,7 +247,7 @@ static void a_watch_fails_after_the_group_was_deleted(void **state)
     assert_int_equal(cake_group_delete(redis_group_on(&site, 1)), 0);
     wait_ms(&site.test, 3000);
     assert_reply(&site, 1, "SET balance 500\r\nSET other 1\r\n", "+OK\r\n");
-    assert_string_equal(run_watching(&site, &watch), "*-1\r\n");
+    assert_string_equal(run_watching(&site, &watch), "-" CAKE__WATCH_TOO_OLD "\r\n");
     test_close(&site.test);
 }
 

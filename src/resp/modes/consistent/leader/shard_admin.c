@@ -100,7 +100,7 @@ static bool adopt_maps(cake__runner_t *runner, const cake__bucket_maps_t *others
     CAKE_ASSERT(change.lost == 0 || (state.foreign_dbs == 0 && !state.is_retired));
     state.foreign_dbs |= change.given_dbs;
     if (change.lost > 0) {
-        state.arrival_version = runner->direct.dataset->version + 1;
+        cake__note_arrival(&state, runner->direct.dataset->version + 1, UINT32_MAX);
         state.loss_ms = cake__max_u64(runner->wall_ms, state.loss_ms + 1);
         state.loss_buckets = change.lost;
     }

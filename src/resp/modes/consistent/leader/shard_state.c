@@ -44,10 +44,15 @@ void cake__shard_state_store(cake__runner_t *runner, const cake__stored_state_t 
     cake__put_varint(&value, state->arrival_version);
     cake__put_varint(&value, state->foreign_dbs);
     cake__put_varint(&value, state->is_retired);
-    if (state->loss_ms != 0) {
+    bool has_horizons = false;
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
+        has_horizons |= state->horizons[db] != state->arrival_version;
+    if (state->loss_ms != 0 || has_horizons) {
         cake__put_varint(&value, state->loss_ms);
         cake__put_varint(&value, state->loss_buckets);
     }
+    for (unsigned db = 0; has_horizons && db < CAKE_REDIS_DBS_MAX; db++)
+        cake__put_varint(&value, state->horizons[db]);
     store_buffer(runner, cake__slice_str(STATE_RECORD), &value);
 }
 
@@ -193,6 +198,9 @@ void cake__shard_state_read_records(cake__runner_t *runner)
     shard_state->stored.is_retired = cake__get_varint(&reader) != 0;
     shard_state->stored.loss_ms = cake__get_varint(&reader);
     shard_state->stored.loss_buckets = (uint32_t)cake__get_varint(&reader);
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
+        shard_state->stored.horizons[db] =
+            cake__reader_left(&reader) > 0 ? cake__get_varint(&reader) : shard_state->stored.arrival_version;
     const cake_slice_t unsettled = cake__record_value(dataset, cake__slice_str(CAKE__UNSETTLED_RECORD));
     reader = cake__reader(unsettled.data, unsettled.len);
     shard_state->unsettled_ms = cake__get_varint(&reader);

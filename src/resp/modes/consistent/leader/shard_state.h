@@ -71,12 +71,23 @@ typedef struct cake__prepared {
 
 typedef struct cake__stored_state {
     uint64_t fence;           /* The shard commits only transactions that have begun with this fence. */
-    uint64_t arrival_version; /* The latest buckets have arrived in this version, without their deletion counters. */
+    uint64_t arrival_version; /* The latest buckets have arrived in this version. */
     uint32_t foreign_dbs;     /* These databases may contain keys that the shard does not own. */
     bool is_retired;
-    uint64_t loss_ms; /* The shard has last opened lost buckets at this Unix time. The record ends here if it is 0. */
+    uint64_t loss_ms; /* The shard has last opened lost buckets at this Unix time. */
     uint32_t loss_buckets;
+    /* The latest buckets without their deletions (types/dataset/deletions.h) have arrived in these versions. The record
+     * omits the array if all elements equal arrival_version, and then also the previous two members if they are 0. */
+    uint64_t horizons[CAKE_REDIS_DBS_MAX];
 } cake__stored_state_t;
+
+/* Notes that buckets have arrived. Those of the databases in the mask have come without their deletions. */
+static inline void cake__note_arrival(cake__stored_state_t *state, uint64_t version, uint32_t dbs)
+{
+    state->arrival_version = version;
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
+        state->horizons[db] = (dbs >> db & 1) != 0 ? version : state->horizons[db];
+}
 
 /* The source and the target of a move each have this struct. The ID is 0 if there is no move. */
 typedef struct cake__move {

@@ -120,7 +120,7 @@ void cake__swap_store_state(cake__runner_t *runner, uint32_t dbs, uint64_t versi
 {
     cake__stored_state_t state = runner->shard_state.stored;
     state.foreign_dbs |= (state.foreign_dbs & dbs) != 0 ? dbs : 0;
-    state.arrival_version = cake__max_u64(version, runner->direct.dataset->version + 1);
+    cake__note_arrival(&state, cake__max_u64(version, runner->direct.dataset->version + 1), dbs);
     cake__shard_state_store(runner, &state);
 }
 

@@ -160,6 +160,7 @@ cake__execution_outcome_t cake__consistent_execute(cake__executor_t *executor, c
         shard->dbs_version = consistent->dbs_version;
         shard->runner->direct.has_ranges = cake__store_understands(consistent->store, CAKE__FEATURE_RANGES);
         shard->runner->has_copy_effect = cake__store_understands(consistent->store, CAKE__FEATURE_PIPELINES);
+        shard->runner->has_deletions_effect = cake__store_understands(consistent->store, CAKE__FEATURE_DELETIONS);
     }
     shard->runner->number = execution->number;
     const cake__execution_outcome_t outcome = cake__runner_execute(shard->runner, execution);
@@ -176,9 +177,11 @@ static void on_executor_idle(cake__executor_t *executor)
 
 static bool need_feature(cake_slice_t effects, cake__feature_t feature)
 {
-    CAKE_ASSERT(feature == CAKE__FEATURE_RANGES || feature == CAKE__FEATURE_PIPELINES);
-    return cake__effects_newest_type(effects) >=
-           (feature == CAKE__FEATURE_RANGES ? CAKE__EFFECT_SLOW : CAKE__EFFECT_COPY);
+    CAKE_ASSERT(feature == CAKE__FEATURE_RANGES || feature == CAKE__FEATURE_PIPELINES ||
+                feature == CAKE__FEATURE_DELETIONS);
+    return cake__effects_newest_type(effects) >= (feature == CAKE__FEATURE_RANGES      ? CAKE__EFFECT_SLOW
+                                                  : feature == CAKE__FEATURE_PIPELINES ? CAKE__EFFECT_COPY
+                                                                                       : CAKE__EFFECT_DELETIONS);
 }
 
 static const cake__executor_t executor_callbacks = {.execute = cake__consistent_execute,

@@ -31,7 +31,8 @@ void cake__notices_abridge(cake_slice_t effects, cake__buf_t *out)
         cake__effect_t notice = effect;
         cake_slice_t group;
         const bool is_group = cake__stream_is_group_record(effect.name, &group);
-        if (effect.db == CAKE__DATASET_META && cake__effect_changes_keys(&effect) && !is_arrival(&effect))
+        if (effect.type == CAKE__EFFECT_DELETIONS ||
+            (effect.db == CAKE__DATASET_META && cake__effect_changes_keys(&effect) && !is_arrival(&effect)))
             continue;
         if (effect.type != CAKE__EFFECT_MESSAGE && effect.db != CAKE__DATASET_META && effect.kind != CAKE__KEY_SORTED &&
             !(is_group && effect.kind == CAKE__KEY_STREAM))
