@@ -8,6 +8,8 @@
 
 #include <stdio.h>
 
+#define ANSWERED UINT64_MAX /* A client with this number has its result, so no later load resumes it. */
+
 typedef struct {
     cake__resp_server_t *server;
     uint64_t number;
@@ -60,6 +62,7 @@ void cake__acl_load_resume(cake__resp_server_t *server)
         cake__resp_client_t *client = CAKE_CONTAINER_OF(link, cake__resp_client_t, session.link);
         cake__session_t *session = &client->session;
         if (session->access.load_number != 0 && session->awaits_nodes && has_result(server, session)) {
+            session->access.load_number = ANSWERED;
             session->awaits_nodes = false;
             cake__client_resume(client);
         }

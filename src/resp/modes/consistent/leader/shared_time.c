@@ -61,7 +61,7 @@ bool cake__shared_time_admit(cake__runner_t *runner)
     return refuse_time(runner);
 }
 
-/* A hash whose fields keep expiring would make the transaction wait forever. */
+/* The transaction stops waiting after a second, because the fields of a hash may keep expiring. */
 void cake__shared_time_check_expiry(cake__runner_t *runner, uint64_t expires_ms)
 {
     if (!runner->shard_state.invocation.has_shared_time || expires_ms <= runner->wall_ms)
