@@ -111,12 +111,16 @@ static int probe_batch(destination_t *destination)
     return is_ok && target_drain(target) ? 0 : report(database, CAKE_ECANCELED);
 }
 
+/* As in Redis, a transaction keeps its DEL although a later command fails. */
 static bool on_executed(void *arg, target_reply_t *answered)
 {
-    target_t *target = arg;
+    database_t *database = arg;
+    target_t *target = database->loader.target;
     for (size_t i = 0; i < answered->reply->elements; i++) {
-        if (reply_at(answered->reply, i)->type == REDIS_REPLY_ERROR)
-            return link_refused(&target->link, reply_at(answered->reply, i));
+        if (reply_at(answered->reply, i)->type != REDIS_REPLY_ERROR)
+            continue;
+        database->base.has_torn_key = true;
+        return link_refused(&target->link, reply_at(answered->reply, i));
     }
     return target_require_success(target, answered);
 }
@@ -132,8 +136,8 @@ static int write_key(database_t *database, const batch_key_t *key, cake_rdb_read
     if (!target_write(target, database->db, WORDS(WORD("MULTI"))))
         return CAKE_ECANCELED;
     const int err = loader_read(&database->loader, reader, record);
-    return err != 0 || target_send(target, database->db, WORDS(WORD("EXEC")), on_executed, target) ? err
-                                                                                                   : CAKE_ECANCELED;
+    return err != 0 || target_send(target, database->db, WORDS(WORD("EXEC")), on_executed, database) ? err
+                                                                                                     : CAKE_ECANCELED;
 }
 
 /* The estimate is above the size of the dump, which decides whether the loader uses a temporary name. */
