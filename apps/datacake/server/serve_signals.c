@@ -127,7 +127,7 @@ static void reload_users(server_t *server)
 }
 
 /* The addresses of the Redis port, and the secrets of the other ports, were chosen for the users of the start. The
- * function answers the requests of ACL LOAD up to `number`, unless that is 0. */
+ * function replies to the requests of ACL LOAD up to `number`, unless that is 0. */
 static void reload_acl(const server_t *server, uint64_t number)
 {
     server_front_t *front = server->front;

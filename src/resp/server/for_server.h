@@ -132,8 +132,8 @@ int cake__redis_check_acl(const cake__redis_acl_t *acl, cake__redis_acl_summary_
 /* Replaces the configured users. A connection closes if its user is gone or rejects its password. The call blocks.
  * Returns 0, CAKE_EPARSE or CAKE_ECLOSED. */
 int cake__redis_set_acl(cake_redis_t *redis, const cake__redis_acl_t *acl);
-/* Answers the requests of load_acl up to this number. `problem` is empty if cake__redis_set_acl has succeeded. The call
- * blocks, and returns 0 or CAKE_ECLOSED. */
+/* Replies to the requests of load_acl up to this number. `problem` is empty if cake__redis_set_acl has succeeded. The
+ * call blocks, and returns 0 or CAKE_ECLOSED. */
 int cake__redis_end_acl_load(cake_redis_t *redis, uint64_t number, const char *problem);
 
 #endif

@@ -58,7 +58,7 @@ static bool spend_unlogged(cake__txn_t *txn, size_t operations)
     return cake__direct_spend(txn, operations);
 }
 
-/* A commit visits the keys of a small database that has been flushed or swapped, or else all deletion counters. */
+/* A commit visits the keys of a small database that has been flushed or swapped. */
 static size_t count_stamps(const cake__database_t *database)
 {
     return database->bytes > CAKE__STAMPED_BYTES ? 1 : database->objects.count / 4;

@@ -88,7 +88,7 @@ static uint64_t batch_entries_of(const stream_trim_t *trim)
     return trim->batch_entries == 0 ? BATCH_BYTES : cake__min_u64(trim->batch_entries, BATCH_BYTES);
 }
 
-/* Returns how many of so many entries one command may remove. */
+/* Returns how many of so many entries one command may visit. */
 static size_t apply_limit(const stream_trim_t *trim, size_t count)
 {
     const uint64_t limit = trim->limit < 0 ? DEFAULT_BATCHES * batch_entries_of(trim) : (uint64_t)trim->limit;
@@ -111,8 +111,8 @@ static size_t round_to_batches(cake__stream_scan_t scan, const stream_trim_t *tr
 static size_t remove_excess(cake__stream_t *stream, cake__stream_scan_t scan, const stream_trim_t *trim)
 {
     if (trim->policy > CAKE__STREAM_KEEPREF) {
-        const size_t most = apply_limit(trim, scan.left);
-        scan.left = trim->kind == TRIM_TO_LENGTH ? (size_t)stream->length : scan.left;
+        const size_t most = scan.left;
+        scan.left = apply_limit(trim, trim->kind == TRIM_TO_LENGTH ? (size_t)stream->length : scan.left);
         return cake__stream_trim_with_policy(stream, scan, most, trim->policy);
     }
     const size_t count = trim->is_approximate ? round_to_batches(scan, trim) : scan.left;

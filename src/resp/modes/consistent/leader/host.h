@@ -20,7 +20,7 @@
 #include "types/engine/direct.h"
 
 #define CAKE__HOST_HABITS   64u
-#define CAKE__WATCH_UNKNOWN 2u /* The call of a watch has this result instead of 0 or 1 if the owner cannot tell. */
+#define CAKE__WATCH_UNKNOWN 2u /* The call of a watch has this result instead of 0 or 1 if the owner does not know. */
 
 struct cake__runner;
 

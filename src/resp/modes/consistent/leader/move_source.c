@@ -296,7 +296,8 @@ static void put_deletions(cake__runner_t *runner, const cake__move_t *move, cake
     cake__effect_writer_t block = {.bytes.alloc = stream->alloc};
     cake__buf_t exported = {.alloc = stream->alloc};
     cake__deletions_export(&runner->direct.dataset->deletions, move->db, &move->buckets,
-                           runner->shard_state.stored.horizons[move->db], &exported);
+                           cake__max_u64(runner->shard_state.stored.horizons[move->db], runner->first_version),
+                           &exported);
     cake__effect_write(&block,
                        &(cake__effect_t){CAKE__EFFECT_DELETIONS, move->db, .value = cake__buf_slice(&exported)});
     if (exported.err == 0)

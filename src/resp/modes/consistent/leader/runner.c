@@ -122,9 +122,11 @@ void cake__runner_notify(cake__runner_t *runner, char class, const char *event, 
 static void on_expired(cake__direct_t *direct, cake_slice_t key, bool are_fields, uint64_t expires_ms)
 {
     cake__runner_t *runner = CAKE_CONTAINER_OF(direct, cake__runner_t, direct);
+    cake__shared_time_check_expiry(runner, expires_ms);
+    if (runner->context.txn.err != 0)
+        return;
     runner->status.expired_keys += !are_fields;
     runner->author = 0;
-    cake__shared_time_check_expiry(runner, expires_ms);
     cake__expiries_note(runner, key);
     cake__runner_notify(runner, are_fields ? 'h' : 'x', are_fields ? "hexpired" : "expired", key);
     if (are_fields && cake__dataset_find(direct->dataset, direct->db, key) == NULL)

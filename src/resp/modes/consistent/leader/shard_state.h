@@ -81,7 +81,7 @@ typedef struct cake__stored_state {
     uint64_t horizons[CAKE_REDIS_DBS_MAX];
 } cake__stored_state_t;
 
-/* Notes that buckets have arrived. Those of the databases in the mask have come without their deletions. */
+/* Notes that buckets have arrived. In the databases of the mask, the buckets have come without their deletions. */
 static inline void cake__note_arrival(cake__stored_state_t *state, uint64_t version, uint32_t dbs)
 {
     state->arrival_version = version;
