@@ -23,7 +23,7 @@ bool cake__stream_policy_parse(cake_slice_t arg, cake__stream_policy_t *policy)
     return index >= 0;
 }
 
-/* Returns the reference that keeps an entry under the policy ACKED. With DELREF, the function removes the references. */
+/* Returns the reference that keeps an entry under the policy ACKED. With DELREF, the references are removed. */
 static reference_t apply_policy(const cake__stream_t *stream, cake__stream_id_t id, cake__stream_policy_t policy)
 {
     reference_t found = UNREFERENCED;
