@@ -154,8 +154,8 @@ void cake__dataset_commit(cake__dataset_t *dataset);
 void cake__dataset_roll_back(cake__dataset_t *dataset);
 /* Returns whether the key has changed since a version, at which it did or did not exist. As for WATCH in Redis, the
  * work of consumer groups does not count as a change of a stream. */
-cake__key_change_t cake__dataset_change_since(const cake__dataset_t *dataset, unsigned db, cake_slice_t key,
-                                              uint64_t version, bool has_existed);
+cake__change_verdict_t cake__dataset_change_since(const cake__dataset_t *dataset, unsigned db, cake_slice_t key,
+                                                  uint64_t version, bool has_existed);
 
 /* database.c */
 /* Adds about `most` further keys to the order by name. Returns 0 or CAKE_ENOMEM. */

@@ -134,8 +134,8 @@ void cake__deletions_add(cake__deletions_t *deletions, unsigned db, cake_slice_t
         append_entry(deletions, id_of(db, key), version, 0);
 }
 
-cake__key_change_t cake__deletions_find(const cake__deletions_t *deletions, unsigned db, cake_slice_t key,
-                                        uint64_t version)
+cake__change_verdict_t cake__deletions_find(const cake__deletions_t *deletions, unsigned db, cake_slice_t key,
+                                            uint64_t version)
 {
     CAKE_ASSERT(db < CAKE__DELETION_DBS);
     if (version >= deletions->newest)

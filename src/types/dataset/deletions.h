@@ -18,7 +18,11 @@
 #define CAKE__CARRIED_MAX     32768u /* A move carries at most this many entries. */
 
 /* Of the results for several keys, the highest one applies. */
-typedef enum cake__key_change { CAKE__KEY_UNCHANGED, CAKE__KEY_MAY_HAVE_CHANGED, CAKE__KEY_CHANGED } cake__key_change_t;
+typedef enum cake__change_verdict {
+    CAKE__KEY_UNCHANGED,
+    CAKE__KEY_MAY_HAVE_CHANGED,
+    CAKE__KEY_CHANGED
+} cake__change_verdict_t;
 
 /* To initialize a journal, set `alloc` and leave the other members zero. */
 typedef struct cake__deletions {
@@ -39,8 +43,8 @@ void cake__deletions_add(cake__deletions_t *deletions, unsigned db, cake_slice_t
 void cake__deletions_forget(cake__deletions_t *deletions, unsigned db, uint64_t version);
 
 /* Returns whether the key has been deleted after the version. */
-cake__key_change_t cake__deletions_find(const cake__deletions_t *deletions, unsigned db, cake_slice_t key,
-                                        uint64_t version);
+cake__change_verdict_t cake__deletions_find(const cake__deletions_t *deletions, unsigned db, cake_slice_t key,
+                                            uint64_t version);
 
 /* Appends the entries and the horizons of buckets that are moving. No horizon is lower than `least_horizon`.
  *

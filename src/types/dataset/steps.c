@@ -272,8 +272,8 @@ static bool undo_handover(cake__dataset_t *dataset, cake__undo_t *step)
 
 /* ---- Versions ---------------------------------------------------------------------------------------------------- */
 
-cake__key_change_t cake__dataset_change_since(const cake__dataset_t *dataset, unsigned db, cake_slice_t key,
-                                              uint64_t version, bool has_existed)
+cake__change_verdict_t cake__dataset_change_since(const cake__dataset_t *dataset, unsigned db, cake_slice_t key,
+                                                  uint64_t version, bool has_existed)
 {
     const cake__object_t *object = cake__dataset_find(dataset, db, key);
     if (object == NULL)

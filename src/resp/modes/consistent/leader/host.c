@@ -197,7 +197,7 @@ cake_slice_t cake__host_call_owner(cake__txn_t *txn, cake_slice_t key, const cak
     return call_for_reply(txn, CAKE__REMOTE_COMMAND, key, argv, argc, protocol);
 }
 
-cake__key_change_t cake__host_check_watch(cake__runner_t *runner, const cake__key_read_t *watch)
+cake__change_verdict_t cake__host_check_watch(cake__runner_t *runner, const cake__key_read_t *watch)
 {
     cake__remote_call_begin(&cake__host_of(runner)->call, CAKE__REMOTE_WATCH, watch->db, watch->key);
     cake__key_read_encode(watch, &cake__host_of(runner)->call);

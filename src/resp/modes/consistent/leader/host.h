@@ -79,7 +79,7 @@ void cake__host_admit(struct cake__runner *runner, cake__resp_call_t *call, bool
 /* Does the same for a command on a whole sharded database. Returns whether the run has the results of the others. */
 bool cake__host_admit_database(struct cake__runner *runner, cake__resp_call_t *call);
 /* Returns whether a watched key of another shard has changed. */
-cake__key_change_t cake__host_check_watch(struct cake__runner *runner, const cake__key_read_t *watch);
+cake__change_verdict_t cake__host_check_watch(struct cake__runner *runner, const cake__key_read_t *watch);
 /* Makes the call that is in host->call. The data of the result is NULL if the host cannot even guess it. */
 cake_slice_t cake__host_call(struct cake__runner *runner);
 /* Runs a command on the owner of its only key, which may be the host. Returns false if the reply is invented. */

@@ -143,7 +143,7 @@ static bool needs_no_memory(const cake__resp_call_t *call)
 static void run_transaction(cake__runner_t *runner, const cake__item_t *item, cake__resp_call_t *call)
 {
     cake__session_t *session = &runner->session;
-    const cake__key_change_t change = cake__watches_check(runner, item->watches);
+    const cake__change_verdict_t change = cake__watches_check(runner, item->watches);
     session->is_watch_broken = change == CAKE__KEY_CHANGED;
     cake__put_bytes(&session->queued, item->body.data, item->body.len);
     cake__txn_fail(call->txn, session->queued.err);

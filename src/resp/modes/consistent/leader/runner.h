@@ -166,9 +166,9 @@ void cake__runner_notify(cake__runner_t *runner, char class, const char *event, 
 
 /* watches.c */
 /* Checks a key of WATCH within the current unit, and selects its database in runner->direct. */
-cake__key_change_t cake__watch_check(cake__runner_t *runner, const cake__key_read_t *watch);
+cake__change_verdict_t cake__watch_check(cake__runner_t *runner, const cake__key_read_t *watch);
 /* Checks all watches of a transaction, and selects the database of the session again. */
-cake__key_change_t cake__watches_check(cake__runner_t *runner, cake_slice_t watches);
+cake__change_verdict_t cake__watches_check(cake__runner_t *runner, cake_slice_t watches);
 
 /* admission.c */
 extern const cake__mode_t cake__runner_mode;

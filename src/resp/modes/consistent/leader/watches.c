@@ -2,7 +2,7 @@
 #include "resp/modes/consistent/leader/runner.h"
 
 /* A version outside the current history belongs to commands that a rescue or a deletion of the group has lost. */
-cake__key_change_t cake__watch_check(cake__runner_t *runner, const cake__key_read_t *watch)
+cake__change_verdict_t cake__watch_check(cake__runner_t *runner, const cake__key_read_t *watch)
 {
     const cake__shard_state_t *shard_state = &runner->shard_state;
     const cake__dataset_t *dataset = runner->direct.dataset;
@@ -14,18 +14,18 @@ cake__key_change_t cake__watch_check(cake__runner_t *runner, const cake__key_rea
         return CAKE__KEY_CHANGED;
     if (watch->version < runner->first_version || watch->version > dataset->version)
         return CAKE__KEY_MAY_HAVE_CHANGED;
-    const cake__key_change_t change =
+    const cake__change_verdict_t change =
         cake__dataset_change_since(dataset, watch->db, watch->key, watch->version, exists);
     const bool lacks_deletions = !exists && watch->version < shard_state->stored.horizons[watch->db];
     return lacks_deletions ? CAKE__KEY_MAY_HAVE_CHANGED : change;
 }
 
-cake__key_change_t cake__watches_check(cake__runner_t *runner, cake_slice_t watches)
+cake__change_verdict_t cake__watches_check(cake__runner_t *runner, cake_slice_t watches)
 {
     cake__reader_t reader = cake__reader(watches.data, watches.len);
-    cake__key_change_t result = CAKE__KEY_UNCHANGED;
+    cake__change_verdict_t result = CAKE__KEY_UNCHANGED;
     for (cake__key_read_t watch; cake__key_read_decode(&reader, &watch);) {
-        const cake__key_change_t change = cake__watch_check(runner, &watch);
+        const cake__change_verdict_t change = cake__watch_check(runner, &watch);
         result = change > result ? change : result;
     }
     runner->direct.db = runner->session.state.db;
