@@ -46,7 +46,9 @@ static void watch_notices_a_key_that_was_created_and_flushed(void **state)
 {
     assert_watch(*state, "SET key 1\r\nFLUSHDB", OK, ABORTED);
     assert_watch(*state, "SET other 1\r\nFLUSHALL", OK, RAN);
-    assert_watch(*state, "SETRANGE large 1000000 x\r\nSET key 1\r\nFLUSHDB", ":1000001", ABORTED);
+    assert_watch(*state, "SETRANGE large 1000000 x\r\nSET key 1\r\nFLUSHDB", ":1000001",
+                 OK "-EXECABORT Transaction discarded because the history of a watched key is no longer available; "
+                    "repeat it from WATCH\r\n");
 }
 
 static void watch_ignores_consumer_groups_but_not_entries(void **state)

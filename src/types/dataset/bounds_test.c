@@ -120,7 +120,8 @@ static void a_key_is_one_allocation_and_the_table_follows_the_keys_in_small_bloc
         if (i % 1000 != 0)
             delete_key(fixture, i);
     }
-    assert_in_range(fixture->bytes - empty_bytes, 1, 32 << 10);
+    const size_t journal_bytes = 20 * (size_t)(KEYS + CAKE__DELETION_PAGE); /* deletions.h limits the journal. */
+    assert_in_range(fixture->bytes - empty_bytes, 1, (32 << 10) + journal_bytes);
     for (size_t i = 0; i < KEYS; i++)
         assert_int_equal(cake__dataset_find(fixture->dataset, 0, name_of(fixture, i)) != NULL, i % 1000 == 0);
 }
