@@ -4,6 +4,7 @@
 #include "cluster/imposed_layout_test.h"
 #include "hlc/classes.h"
 #include "sim/env/world.h"
+#include "store/documents/stamps.h"
 #include "store/replicas/peers.h"
 #include "store/sharding/route.h"
 
@@ -443,6 +444,30 @@ static void a_source_of_the_plan_that_hangs_delays_no_quorum(void **state)
     voting_close(&voting);
 }
 
+/* The restarted origin waits for the clocks of nodes 2 and 3. The only voter is another node, or the origin itself. */
+static void a_write_that_waited_for_clocks_has_time_to_be_forwarded(void **state)
+{
+    const cake_write_options_t split = {.size = sizeof split, .level = CAKE_QUORUM, .may_split = true};
+    const cake_edit_t edits[] = {{.key = cake_key_str("a"), .value = "1", .len = 1},
+                                 {.key = cake_key_str("b"), .value = "2", .len = 1}};
+    for (int is_own = 0; is_own <= 1; is_own++) {
+        voting_t voting = {0};
+        open_with_voters(&voting, is_own ? "4" : "1");
+        cluster_crash(&voting.cluster, ORIGIN);
+        cake__host_pause(host_of(&voting, 2));
+        cake__host_pause(host_of(&voting, 3));
+        cluster_start(&voting.cluster, ORIGIN);
+        pass_ms(&voting, 200);
+        cake_store_t *store = store_at(&voting, ORIGIN);
+        assert_int_equal(cake_store_write(store, "ks", edits, CAKE_COUNT_OF(edits), &split, NULL), 0);
+        assert_false(cake__stamps_are_known(store, CAKE_QUORUM));
+        assert_text(&voting.cluster, is_own ? ORIGIN : 1, "b", "2");
+        cake__host_resume(host_of(&voting, 2));
+        cake__host_resume(host_of(&voting, 3));
+        voting_close(&voting);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -462,6 +487,7 @@ int main(void)
         cmocka_unit_test(idle_connections_that_have_broken_silently_are_replaced),
         cmocka_unit_test(a_reply_is_repeated_on_a_new_connection),
         cmocka_unit_test(a_source_of_the_plan_that_hangs_delays_no_quorum),
+        cmocka_unit_test(a_write_that_waited_for_clocks_has_time_to_be_forwarded),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -22,7 +22,8 @@
 #include "store/store.h"
 #include "store/wire/wire.h"
 
-#define ITEMS_AHEAD ((size_t)4)
+#define FORWARD_SHARE 8u /* See hold_deadline_ns. */
+#define ITEMS_AHEAD   ((size_t)4)
 
 static void report_failure(const cake__write_call_t *write, cake_result_t result)
 {
@@ -214,6 +215,7 @@ static void on_deadline(void *arg)
         return;
     }
     if (write->phase == CAKE__WRITE_HELD && write->store->is_joined) {
+        write->is_overdue = true;
         begin_with_earlier(write); /* it stays, as any write whose level is not reached in time */
         return;
     }
@@ -543,6 +545,8 @@ static void begin(cake__write_call_t *write)
     }
     if ((store->sharded != NULL || cake__is_shard_keyspace(write->keyspace_name)) && store->router->write(write))
         return;
+    if (write->is_overdue)
+        write->deadline_ns = cake__now_ns(store->env);
     int err = cake__keyspace_find(store, write->keyspace_name, true, &write->task.keyspace);
     if (err == 0)
         err = write->quorum->choose(write, &result);
@@ -567,6 +571,18 @@ static void release_earlier(cake_store_t *store, cake_consistency_t level)
         cake__writes_release_held(store);
 }
 
+/* A write that waits for the clocks of other nodes begins at its deadline. A replica of a shard refuses a forwarded
+ * write whose time is up, so both the origin and the replica keep a share of the timeout for the rest of its way. */
+static uint64_t hold_deadline_ns(const cake__write_call_t *write)
+{
+    const cake_store_t *store = write->store;
+    const bool may_be_forwarded =
+        cake__is_shard_keyspace(write->keyspace_name) || cake__router_find(store, write->keyspace_name) != NULL;
+    if (!may_be_forwarded || !store->is_joined || cake__stamps_are_known(store, write->level))
+        return write->deadline_ns;
+    return cake__deadline_ns(store->env, write->timeout_ms - write->timeout_ms / FORWARD_SHARE);
+}
+
 static void on_posted(void *arg)
 {
     cake__write_call_t *write = arg;
@@ -586,7 +602,7 @@ static void on_posted(void *arg)
         fail(write, CAKE_ENOTJOINED);
     } else if (must_hold(write)) {
         write->phase = CAKE__WRITE_HELD;
-        store->env->ops->timer_arm(store->env, &write->timer, write->deadline_ns);
+        store->env->ops->timer_arm(store->env, &write->timer, hold_deadline_ns(write));
     } else {
         begin(write);
     }

@@ -57,6 +57,7 @@ struct cake__write_call {
     uint64_t stamped_ns;
     bool is_doubted; /* an answer was not counted since its replica has far newer stamps */
     bool has_lost_peer;
+    bool is_overdue;   /* The write has been held as long as possible, and waits for no replica of this keyspace. */
     bool was_declined; /* A peer has responded that it has not taken the write. */
     bool has_new_peer; /* a peer has come since it was sent ahead: sent again with the commit */
 
