@@ -21,7 +21,7 @@ MAX_FAILED_SHARE = 0.25
 # waiver cannot outlive its fault. The values are the workload, the first seed and the number of seeds.
 EXPECTED_FAILURES = {
     "known-time-differs-between-shards": ("sharded", 1020, 5),
-    "known-polling-of-locks": ("sharded", 731097, 1),
+    "known-polling-of-locks": ("sharded", 13, 1),
 }
 
 

@@ -70,6 +70,8 @@ static bool is_failed(void *arg)
         trial->second = second;
         trial->second_events = events;
         trial->has_polling_storm = false;
+        if (cake__has_sharded_workload(trial))
+            cake__count_long_polling(trial);
     }
     const uint64_t limit = EVENTS_PER_SECOND_MAX * trial->node_count;
     if (events - trial->second_events > limit && !trial->has_polling_storm)

@@ -11,6 +11,7 @@
 
 #define TOLERANCE_PARTS 25u   /* A shard of a database with large buckets may be 4% away from its share. */
 #define STORM_POLLS     2000u /* A poll causes about ten events, so these polls are a tenth of a storm on four nodes. */
+#define LONG_POLLS      20000u
 
 const cake__object_t *cake__find_in_shards(const cake__consistent_run_t *run, unsigned db, cake_slice_t key)
 {
@@ -46,7 +47,7 @@ void cake__trace_envelope(const cake__shard_t *shard, const cake__execution_t *e
 }
 
 /* A shard has no queue, so a request that finds a key locked retries after a random delay of a few milliseconds. */
-bool cake__waive_polling_storm(const cake__trial_t *trial)
+static uint64_t count_polls(const cake__trial_t *trial)
 {
     const cake__consistent_run_t *run = trial->run;
     uint64_t polls = 0;
@@ -57,7 +58,17 @@ bool cake__waive_polling_storm(const cake__trial_t *trial)
         CAKE_LIST_FOR_EACH(link, &run->ports[node->id - 1]->consistent.sharding.routes)
         polls += CAKE_CONTAINER_OF(link, cake__routing_t, link)->waits;
     }
-    return cake__waive(trial, "known-polling-of-locks", polls >= STORM_POLLS);
+    return polls;
+}
+
+bool cake__waive_polling_storm(const cake__trial_t *trial)
+{
+    return cake__waive(trial, "known-polling-of-locks", count_polls(trial) >= STORM_POLLS);
+}
+
+void cake__count_long_polling(const cake__trial_t *trial)
+{
+    (void)cake__waive(trial, "known-polling-of-locks", count_polls(trial) >= LONG_POLLS);
 }
 
 /* ---- Owners ------------------------------------------------------------------------------------------------------ */
