@@ -361,13 +361,14 @@ static bool reports_failed_allocation(const cake__demand_t *demand, cake_slice_t
            (may_be_exec && (has_prefix(error, "EXECABORT ") || has_prefix(error, "LOADING ")));
 }
 
-/* A rescue ends the history of a key. A snapshot has no history, and a replica loads one after a fault or a join. */
+/* A rescue ends the history of a key. A snapshot has none, and replicas load one after a fault, a join or a drain. */
 static bool may_have_lost_history(const cake__consistent_run_t *run, const cake__demand_t *demand)
 {
     static const cake__fault_class_t faults[] = {CAKE__FAULT_HOST, CAKE__FAULT_DISK, CAKE__FAULT_ALLOC,
                                                  CAKE__FAULT_NETWORK, CAKE__FAULT_SILENT_BREAK};
     const uint64_t since_ns = demand->sent_ns - cake__min_u64(demand->sent_ns, cake__resumption_ns(run->trial));
-    bool may = cake__has_operator_workload(run->trial) || run->trial->node_count > run->trial->first_count;
+    bool may = cake__has_operator_workload(run->trial) || run->trial->node_count > run->trial->first_count ||
+               run->trial->groups->has_drained;
     for (size_t i = 0; i < CAKE_COUNT_OF(faults); i++)
         may |= cake__world_has_had_fault(run->trial->world, faults[i], since_ns);
     return may;
