@@ -24,7 +24,7 @@ typedef struct batch_key {
     bool is_counter;
     uint64_t expires_ms;
     bool exists;
-    bool is_atomic; /* One transaction replaces this collection. A destination may set the member in its probe. */
+    bool is_atomic; /* The probe has found that one MULTI/EXEC can replace this existing collection. */
     size_t element_count, element_bytes; /* A destination may count the elements, and their names and values. */
     size_t largest_len; /* The largest value among the elements has this many bytes. A destination may set it. */
 } batch_key_t;

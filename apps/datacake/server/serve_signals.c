@@ -16,7 +16,8 @@
 #define DAY_MS          (24u * 3600u * 1000u)
 #define UNREADY_TOLD_MS 10000u
 
-static _Atomic uint64_t awaited_acl_load; /* ACL LOAD waits for the request with this number, unless it is 0. */
+/* This is the sequence number of the latest ACL LOAD that the main thread has yet to serve, or 0 if there is none. */
+static _Atomic uint64_t awaited_acl_load;
 
 /* Whoever starts it again, as systemd does after other failures, would take the id when the other is down. */
 int server_fail_duplicate(server_t *server)

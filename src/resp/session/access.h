@@ -10,7 +10,7 @@ typedef struct cake__session_access {
     const cake__acl_user_t *user;
     cake__acl_login_t login;
     cake__acl_change_t *change; /* The session has started this change of users. */
-    uint64_t load_number;       /* ACL LOAD waits for the request with this number, unless it is 0. */
+    uint64_t load_number;       /* This is the sequence number of the session's pending ACL LOAD, or 0. */
     uint64_t changing_command;  /* The change or the load belongs to this command, counting from 1. */
     bool is_probing;            /* A check only asks what the user may do, so its denial is not logged. */
 } cake__session_access_t;

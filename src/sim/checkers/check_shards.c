@@ -11,7 +11,7 @@
 
 #define TOLERANCE_PARTS 25u   /* A shard of a database with large buckets may be 4% away from its share. */
 #define STORM_POLLS     2000u /* A poll causes about ten events, so these polls are a tenth of a storm on four nodes. */
-#define LONG_POLLS      20000u
+#define LONG_POLLS      20000u /* This many polls count as the known fault, even without a storm of events. */
 
 const cake__object_t *cake__find_in_shards(const cake__consistent_run_t *run, unsigned db, cake_slice_t key)
 {

@@ -192,7 +192,7 @@ static uint64_t read_version(cake__reader_t *reader)
     return version;
 }
 
-/* Only checks the bytes if `deletions` is NULL. */
+/* Parses the output of cake__deletions_export into `deletions`. With NULL, the function only validates the input. */
 static bool read_export(cake__deletions_t *deletions, unsigned db, const cake__bucket_set_t *buckets,
                         cake__reader_t reader)
 {
@@ -213,7 +213,7 @@ static bool read_export(cake__deletions_t *deletions, unsigned db, const cake__b
     return reader.err == 0;
 }
 
-/* The earlier entries of the buckets have other causes than clients, such as the staging of the move. */
+/* The import erases this journal's own entries for the buckets, because the move has caused them, and no client. */
 bool cake__deletions_import(cake__deletions_t *deletions, unsigned db, cake_slice_t exported)
 {
     cake__reader_t reader = cake__reader(exported.data, exported.len);

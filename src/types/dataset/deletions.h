@@ -15,7 +15,7 @@
 #define CAKE__DELETION_PAGE   1024u /* The journal allocates this many entries at a time, with 20 bytes each. */
 #define CAKE__DELETION_PAGES  256u
 #define CAKE__DELETIONS_MAX   (CAKE__DELETION_PAGE * CAKE__DELETION_PAGES)
-#define CAKE__CARRIED_MAX     32768u /* A move carries at most this many entries. */
+#define CAKE__CARRIED_MAX     32768u /* At most this many entries accompany buckets that move to another shard. */
 
 /* Of the results for several keys, the highest one applies. */
 typedef enum cake__change_verdict {

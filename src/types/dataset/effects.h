@@ -29,8 +29,8 @@ typedef enum cake__effect_type {
     CAKE__EFFECT_TRIM,   /* head, tail: A list, a stream or a sorted set keeps only its first and its last members. */
     /* The next type requires the feature PIPELINES on all nodes. */
     CAKE__EFFECT_COPY, /* name, other_db: That key of that database is copied to this key, which must not exist. */
-    /* The next type requires the feature DELETIONS on all nodes. */
-    CAKE__EFFECT_DELETIONS, /* value: Arriving buckets bring their latest deletions (deletions.h). No key changes. */
+    /* The next type requires the feature DELETIONS on all nodes. It changes no key. */
+    CAKE__EFFECT_DELETIONS, /* value: The shard imports the deletion journal (deletions.h) of incoming buckets. */
 } cake__effect_type_t;
 
 typedef struct cake__effect {

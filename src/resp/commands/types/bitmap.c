@@ -231,7 +231,7 @@ static void combine(operation_t operation, uint8_t *text, size_t len, cake_slice
         memset(text + with.len, 0, len - with.len);
 }
 
-/* `seen` has the bits of all earlier sources. */
+/* For BITOP ONE, `text` keeps the bits that exactly one source has set, and `seen` the OR of all sources. */
 static void combine_once(uint8_t *text, uint8_t *seen, size_t len, cake_slice_t with)
 {
     const uint8_t *bytes = with.data;

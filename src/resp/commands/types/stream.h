@@ -220,11 +220,12 @@ void cake__stream_pending_remove(const cake__stream_t *stream, uint64_t group_nu
 
 /* ---- Deleting entries (stream_removal.c) ------------------------------------------------------------------------- */
 
-/* A group *references* an entry that it has yet to deliver, or that is pending. */
+/* A policy says how a deletion treats the consumer groups. A group *references* an entry if it has not delivered the
+ * entry yet, or has it in its pending entries list (PEL). */
 typedef enum cake__stream_policy {
     CAKE__STREAM_NO_POLICY, /* The command works as with KEEPREF. */
-    CAKE__STREAM_KEEPREF,   /* A deleted entry stays pending. */
-    CAKE__STREAM_DELREF,    /* A deleted entry is no longer pending in any group. */
+    CAKE__STREAM_KEEPREF,   /* The ID of a deleted entry stays in the PELs. */
+    CAKE__STREAM_DELREF,    /* The ID of a deleted entry is removed from all PELs. */
     CAKE__STREAM_ACKED,     /* A referenced entry is not deleted. */
 } cake__stream_policy_t;
 

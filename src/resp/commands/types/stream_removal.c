@@ -12,7 +12,7 @@ typedef struct {
     size_t count;
 } removal_t;
 
-/* ---- References -------------------------------------------------------------------------------------------------- */
+/* ---- Entries that consumer groups still need --------------------------------------------------------------------- */
 
 bool cake__stream_policy_parse(cake_slice_t arg, cake__stream_policy_t *policy)
 {
