@@ -220,6 +220,33 @@ static void a_channel_can_be_reset_while_it_has_a_trial_connection(void **state)
     outage_close(&net);
 }
 
+static int hear_peer(void *channel)
+{
+    cake__channel_peer_heard(channel, false);
+    return 0;
+}
+
+/* The silence is too short for an outage, but both connection requests of the attempt fall into it. */
+static void a_stuck_connection_attempt_is_repeated_when_gossip_returns(void **state)
+{
+    net_t net;
+    caller_t caller;
+    (void)state;
+    outage_begin(&net, &caller);
+    cake_env_t *env = cake_node_env(caller.node);
+    assert_int_equal(cake__run_on_loop(env, reset_channel, caller.channel), 0);
+    assert_int_equal(cake__run_on_loop(env, hear_peer, caller.channel), 0);
+    assert_int_equal(cake__run_on_loop(env, call_it, &caller), 0);
+    cake__world_run_for(net.world, 1250 * CAKE_NS_PER_MS);
+    caller.err = 1;
+    cake__world_cut_both(net.world, 1, 2, false);
+    assert_int_equal(cake__run_on_loop(env, hear_peer, caller.channel), 0);
+    cake__world_run_for(net.world, 1500 * CAKE_NS_PER_MS);
+    assert_int_equal(caller.err, 1);
+    assert_int_equal(caller.channel->state, CAKE__CHANNEL_READY);
+    outage_close(&net);
+}
+
 static int count_channels(void *arg)
 {
     cake_node_t *node = arg;
@@ -266,6 +293,7 @@ int main(void)
         cmocka_unit_test(a_stuck_connection_is_replaced_when_gossip_returns),
         cmocka_unit_test(a_slow_connection_is_kept_when_gossip_returns),
         cmocka_unit_test(a_channel_can_be_reset_while_it_has_a_trial_connection),
+        cmocka_unit_test(a_stuck_connection_attempt_is_repeated_when_gossip_returns),
         cmocka_unit_test(a_member_that_is_forgotten_leaves_no_channel),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

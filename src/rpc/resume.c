@@ -8,6 +8,8 @@
 /* A connection or a connection attempt is suspected of being stuck after this time without progress. The time exceeds
  * the minimum retransmission timeout of Linux (200 ms), so that one lost segment does not cost a connection. */
 #define STALL_NS (250 * CAKE_NS_PER_MS)
+/* Linux repeats an unanswered connection request after this time, and then only after twice that time. */
+#define REPETITION_NS (1000 * CAKE_NS_PER_MS)
 /* A probe checks a connection after this time without input. */
 #define IDLE_NS (1000 * CAKE_NS_PER_MS)
 /* A check polls at this interval, because the kernel has no event for acknowledged bytes. */
@@ -17,11 +19,22 @@
 
 typedef enum resume_verdict { VERDICT_PENDING, VERDICT_KEEP, VERDICT_RECONNECT } resume_verdict_t;
 
+static uint64_t attempt_ns_of(const cake_channel_t *channel)
+{
+    return channel->connect_until_ns - channel->connect_timeout_ms * CAKE_NS_PER_MS;
+}
+
 /* Returns whether the connection or attempt is older than the check. */
 static bool predates_check(const cake_channel_t *channel)
 {
-    const uint64_t attempt_ns = channel->connect_until_ns - channel->connect_timeout_ms * CAKE_NS_PER_MS;
-    return !channel->is_closing && attempt_ns <= channel->resume.began_ns;
+    return !channel->is_closing && attempt_ns_of(channel) <= channel->resume.began_ns;
+}
+
+/* If the peer was silent during both requests of an attempt, the attempt would time out and fail the waiting calls. */
+static bool has_stuck_attempt(const cake_channel_t *channel, uint64_t now_ns)
+{
+    return channel->state == CAKE__CHANNEL_CONNECTING && !channel->is_closing &&
+           channel->peer_heard_ns <= attempt_ns_of(channel) && now_ns >= attempt_ns_of(channel) + REPETITION_NS;
 }
 
 /* Sends a ping if *ping is 0, and returns whether the reply to *ping has arrived. cake__conn_echo would send nothing
@@ -112,6 +125,8 @@ void cake__channel_resume_stop(cake_channel_t *channel)
 void cake__channel_peer_heard(cake_channel_t *channel, bool is_regular)
 {
     const uint64_t now_ns = cake__now_ns(channel->env), gap_ns = now_ns - channel->peer_heard_ns;
+    if (has_stuck_attempt(channel, now_ns))
+        cake__channel_reconnect(channel);
     channel->peer_heard_ns = now_ns;
     if (!is_regular || gap_ns < OUTAGE_NS)
         return;
