@@ -1,6 +1,6 @@
 /* downgrade.c keeps new kinds of entries away from a node of an earlier version. A leader creates such entries only
  * while all nodes understand them, but a node that is downgraded later would still receive them from the log. That node
- * gets a snapshot instead, because snapshots have the same format in all versions.
+ * gets a snapshot instead, because all versions can load the snapshots of each other.
  *
  * Version 0.3.0 would serve keys that have moved to a shard. While databases are sharded, such a node therefore gets no
  * replica of their group, no entries and no votes. The write-ahead log then has a meta that version 0.3.0 refuses. */
@@ -66,13 +66,26 @@ void cake__downgrade_tick(cake_groups_t *groups)
         cake__groups_review_fitness(groups);
 }
 
+/* Finds the oldest feature with new effects that the peer lacks. Returns false if the peer can apply all effects. */
+static bool find_missing_effects(const cake__group_peer_t *peer, cake__feature_t *feature)
+{
+    static const cake__feature_t features[] = {CAKE__FEATURE_RANGES, CAKE__FEATURE_PIPELINES, CAKE__FEATURE_DELETIONS};
+    cake__version_t version;
+    if (peer == NULL || !cake__node_version(peer->groups->node, peer->node_id, &version))
+        return false;
+    for (size_t i = 0; i < CAKE_COUNT_OF(features); i++) {
+        *feature = features[i];
+        if (!cake__version_understands(&version, *feature))
+            return true;
+    }
+    return false;
+}
+
 bool cake__downgrade_allows_effects(const cake_group_t *group, const cake__group_peer_t *peer, cake_slice_t effects)
 {
     const cake__executor_t *executor = cake__group_executor(group);
-    const cake__feature_t feature = is_known_to_lack(peer, CAKE__FEATURE_RANGES)      ? CAKE__FEATURE_RANGES
-                                    : is_known_to_lack(peer, CAKE__FEATURE_PIPELINES) ? CAKE__FEATURE_PIPELINES
-                                                                                      : CAKE__FEATURE_DELETIONS;
-    return !is_known_to_lack(peer, feature) || executor == NULL || executor->need_feature == NULL ||
+    cake__feature_t feature;
+    return !find_missing_effects(peer, &feature) || executor == NULL || executor->need_feature == NULL ||
            !executor->need_feature(effects, feature);
 }
 
@@ -98,8 +111,9 @@ bool cake__downgrade_allows_message(cake__group_replica_t *replica, const cake__
     const cake__group_peer_t *peer = cake__replica_peer(replica, message->to);
     if (cake__downgrade_excludes(replica->group, peer, false))
         return false;
+    cake__feature_t feature;
     if (message->kind != CAKE__RAFT_APPEND_ENTRIES || message->entry_count == 0 ||
-        !(is_known_to_lack(peer, CAKE__FEATURE_RANGES) || is_known_to_lack(peer, CAKE__FEATURE_PIPELINES)))
+        !find_missing_effects(peer, &feature))
         return true;
     bool is_allowed = message->index >= speculation->withheld;
     for (size_t i = 0; i < message->entry_count; i++) {

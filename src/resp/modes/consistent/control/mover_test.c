@@ -1,5 +1,6 @@
 /* These tests move the buckets of node 1 to node 2 over links with a long delay.
  * ctest: no-tsan: the simulated cluster has no threads */
+#include "node/features.h"
 #include "resp/modes/consistent/routes_test.h"
 
 #define VALUE_BYTES 2000u
@@ -135,6 +136,40 @@ static void a_target_refuses_a_piece_after_a_gap(void **state)
     test_close(&scene.site.test);
 }
 
+static int publish_features(void *node)
+{
+    return cake__features_publish(node);
+}
+
+/* After a move, node 3 returns without its replicas and these features. Returns how many snapshots it receives. */
+static uint64_t downgrade_after_move(uint64_t missing_features)
+{
+    scene_t scene;
+    site_t *site = &scene.site;
+    open_scene(&scene, 1);
+    start_move(&scene);
+    (void)finish_move(&scene);
+    crash_node(&site->test, 3);
+    disk_lose(&site->test.nodes[3].wal);
+    disk_lose(&site->test.nodes[3].snapshots);
+    restart(&site->test.voting, 3);
+    cake_node_t *node = site->test.voting.cluster.members[3].node;
+    node->version.features &= ~missing_features;
+    assert_int_equal(cake__run_on_loop(node->env, publish_features, node), 0);
+    wait_ms(&site->test, 5000);
+    open_redis(site, 3);
+    wait_ms(&site->test, 30000);
+    const uint64_t count = stats_on(&site->test, 3).snapshots_received;
+    test_close(&site->test);
+    return count;
+}
+
+static void a_downgraded_member_gets_a_snapshot_instead_of_moved_deletions(void **state)
+{
+    assert_int_equal(downgrade_after_move(0), 0);
+    assert_int_not_equal(downgrade_after_move(UINT64_C(1) << CAKE__FEATURE_DELETIONS), 0);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -143,6 +178,7 @@ int main(void)
         cmocka_unit_test(a_move_continues_after_refused_pieces),
         cmocka_unit_test(a_move_continues_after_a_lost_piece),
         cmocka_unit_test(a_target_refuses_a_piece_after_a_gap),
+        cmocka_unit_test(a_downgraded_member_gets_a_snapshot_instead_of_moved_deletions),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);
