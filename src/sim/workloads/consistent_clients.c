@@ -361,17 +361,11 @@ static bool reports_failed_allocation(const cake__demand_t *demand, cake_slice_t
            (may_be_exec && (has_prefix(error, "EXECABORT ") || has_prefix(error, "LOADING ")));
 }
 
-/* A rescue ends the history of a key. A snapshot has none, and replicas load one after a fault, a join or a drain. */
-static bool may_have_lost_history(const cake__consistent_run_t *run, const cake__demand_t *demand)
+/* A rescue ends the history of a key, and the journal of deletions loses an entry if it has no memory. */
+static bool may_have_lost_history(const cake__trial_t *trial)
 {
-    static const cake__fault_class_t faults[] = {CAKE__FAULT_HOST, CAKE__FAULT_DISK, CAKE__FAULT_ALLOC,
-                                                 CAKE__FAULT_NETWORK, CAKE__FAULT_SILENT_BREAK};
-    const uint64_t since_ns = demand->sent_ns - cake__min_u64(demand->sent_ns, cake__resumption_ns(run->trial));
-    bool may = cake__has_operator_workload(run->trial) || run->trial->node_count > run->trial->first_count ||
-               run->trial->groups->has_drained;
-    for (size_t i = 0; i < CAKE_COUNT_OF(faults); i++)
-        may |= cake__world_has_had_fault(run->trial->world, faults[i], since_ns);
-    return may;
+    return cake__has_operator_workload(trial) || trial->result->rescues > 0 ||
+           cake__world_has_had_fault(trial->world, CAKE__FAULT_ALLOC, 0);
 }
 
 static bool is_error_expected(const cake__consistent_run_t *run, const cake__demand_t *demand, cake_slice_t error)
@@ -380,7 +374,7 @@ static bool is_error_expected(const cake__consistent_run_t *run, const cake__dem
     if (has_prefix(error, "MISCONF ") || has_prefix(error, "EXECABORT Transaction discarded because of: MISCONF "))
         return cake__excuse_error(&needs, CAKE__BY_DISK | CAKE__BY_CLOCK);
     if (has_prefix(error, CAKE__WATCH_TOO_OLD))
-        return cake__waive(run->trial, "error-on-lost-history", may_have_lost_history(run, demand));
+        return cake__waive(run->trial, "error-on-lost-history", may_have_lost_history(run->trial));
     if (has_prefix(error, "UNCERTAIN ") || has_prefix(error, "NOREPLICAS "))
         return cake__excuse_outage(run, demand);
     if (demand->kind == CAKE__DEMAND_FAILING_SCRIPT ||

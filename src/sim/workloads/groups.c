@@ -138,7 +138,6 @@ static void on_visit(void *arg)
     if (host->is_draining == host->should_drain)
         return;
     host->is_draining = host->should_drain;
-    node->trial->groups->has_drained |= host->is_draining;
     cake__note_of(node, CAKE__MARK_EVENT, "%s draining", host->is_draining ? "starts" : "stops");
     (void)cake_groups_drain(host->groups, host->is_draining);
 }

@@ -58,7 +58,6 @@ struct cake__trial_groups {
     uint32_t tail_loss_ms; /* This member and the next one are the mean times until those faults, or 0. */
     uint32_t register_loss_ms;
     bool has_lost_registers;
-    bool has_drained;       /* A node has begun to hand its replicas over to other nodes. */
     bool has_eager_windows; /* Even a fast link gets several requests and chunks at a time. */
     bool is_restoring;     /* An operator restores a group in a healthy cluster, so no earlier fault excuses a split. */
     cake__list_t observed; /* This list holds a cake__observed_group_t for each group. */

@@ -7,6 +7,8 @@
 #define ERASED      UINT64_C(0)         /* An import has replaced the entry with this ID. */
 #define IS_IMPORTED (UINT32_C(1) << 31) /* An entry with this bit in its link may follow newer entries. */
 
+_Static_assert((CAKE__DELETION_DBS * CAKE__BUCKETS - 1) == UINT64_MAX >> HASH_BITS, "Every ID must name a database.");
+
 typedef struct cake__deletion_page {
     uint64_t ids[CAKE__DELETION_PAGE];
     uint64_t versions[CAKE__DELETION_PAGE];
@@ -225,4 +227,50 @@ bool cake__deletions_import(cake__deletions_t *deletions, unsigned db, cake_slic
         *id = is_in(*id, db, buckets) ? ERASED : *id;
     }
     return read_export(deletions, db, buckets, reader);
+}
+
+/* ---- Snapshots --------------------------------------------------------------------------------------------------- */
+
+void cake__deletions_save(const cake__deletions_t *deletions, cake__buf_t *out)
+{
+    const uint64_t last_omitted = deletions->count - cake__min_u64(deletions->count, CAKE__CARRIED_MAX);
+    uint64_t omitted[CAKE__DELETION_DBS] = {0};
+    for (uint64_t position = last_lost(deletions) + 1; position <= last_omitted; position++) {
+        const page_t *page = deletions->pages[page_of(position)];
+        const uint64_t id = page->ids[index_of(position)];
+        if (id != ERASED)
+            omitted[db_of(id)] = cake__max_u64(omitted[db_of(id)], page->versions[index_of(position)]);
+    }
+    for (unsigned db = 0; db < CAKE__DELETION_DBS; db++) {
+        const uint64_t *horizons = deletions->horizons[db];
+        cake__put_varint(out, cake__max_u64(omitted[db], horizons == NULL ? deletions->floors[db] : 0));
+        cake__put_u8(out, horizons != NULL);
+        for (unsigned bucket = 0; horizons != NULL && bucket < CAKE__BUCKETS; bucket++)
+            cake__put_varint(out, horizons[bucket]);
+    }
+    for (uint64_t position = last_omitted + 1; position <= deletions->count; position++) {
+        const page_t *page = deletions->pages[page_of(position)];
+        if (page->ids[index_of(position)] == ERASED)
+            continue;
+        cake__put_u64(out, page->ids[index_of(position)]);
+        cake__put_varint(out, page->versions[index_of(position)]);
+    }
+}
+
+bool cake__deletions_load(cake__deletions_t *deletions, cake_slice_t saved)
+{
+    cake__reader_t reader = cake__reader(saved.data, saved.len);
+    for (unsigned db = 0; db < CAKE__DELETION_DBS; db++) {
+        const uint64_t least = read_version(&reader);
+        const bool has_array = cake__get_u8(&reader) != 0;
+        cake__deletions_forget(deletions, db, least);
+        for (unsigned bucket = 0; has_array && bucket < CAKE__BUCKETS; bucket++)
+            set_horizon(deletions, db, bucket, cake__max_u64(read_version(&reader), least));
+    }
+    for (uint64_t highest = 0; cake__reader_left(&reader) > 0 && reader.err == 0;) {
+        const uint64_t id = cake__get_u64(&reader), version = read_version(&reader);
+        append_entry(deletions, id, version, version < highest ? IS_IMPORTED : 0);
+        highest = cake__max_u64(highest, version);
+    }
+    return reader.err == 0;
 }

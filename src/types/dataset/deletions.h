@@ -3,8 +3,8 @@
  *
  * An entry has the database, the bucket and 50 bits of the hash of its key. The entries form a ring, and those with the
  * same low bits form a chain from the newest to the oldest. The *horizon* of a bucket is the newest version of which
- * the journal may lack a deletion, for example because the ring has wrapped. The journal is not part of a snapshot or
- * of the checksum, so the horizons of replicas can differ. */
+ * the journal may lack a deletion, for example because the ring has wrapped. A snapshot has only the latest
+ * entries, so the horizons of replicas can differ, and the journal is not part of the checksum. */
 #ifndef CAKE_TYPES_DATASET_DELETIONS_H
 #define CAKE_TYPES_DATASET_DELETIONS_H
 
@@ -15,7 +15,7 @@
 #define CAKE__DELETION_PAGE   1024u /* The journal allocates this many entries at a time, with 20 bytes each. */
 #define CAKE__DELETION_PAGES  256u
 #define CAKE__DELETIONS_MAX   (CAKE__DELETION_PAGE * CAKE__DELETION_PAGES)
-#define CAKE__CARRIED_MAX     32768u /* At most this many entries accompany buckets that move to another shard. */
+#define CAKE__CARRIED_MAX     32768u /* A snapshot or a move of buckets carries at most this many entries. */
 
 /* Of the results for several keys, the highest one applies. */
 typedef enum cake__change_verdict {
@@ -54,5 +54,13 @@ void cake__deletions_export(const cake__deletions_t *deletions, unsigned db, con
 /* Replaces all that the journal has about the exported buckets. Returns false, and changes nothing, if the bytes are
  * malformed. The dataset's version must pass the imported ones before the dataset owns the buckets. */
 bool cake__deletions_import(cake__deletions_t *deletions, unsigned db, cake_slice_t exported);
+
+/* Appends the journal for a snapshot. The least horizon of a database covers the entries that are left out.
+ *
+ *      for each database: varint least horizon, u8 has_array, a varint horizon for each bucket if has_array
+ *      for each entry: u64 ID, varint version */
+void cake__deletions_save(const cake__deletions_t *deletions, cake__buf_t *out);
+/* Fills an empty journal. Returns false if the bytes are malformed. */
+bool cake__deletions_load(cake__deletions_t *deletions, cake_slice_t saved);
 
 #endif

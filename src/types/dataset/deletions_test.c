@@ -1,4 +1,5 @@
-/* These tests compare the journal with what has happened, also after the ring has wrapped and across moves. */
+/* These tests compare the journal with what has happened, also after the ring has wrapped and across moves and
+ * snapshots. */
 #include "types/dataset/deletions.h"
 
 #include <setjmp.h>
@@ -106,12 +107,54 @@ static void a_move_replaces_the_history_of_its_buckets(void **state)
     close_journal(target);
 }
 
+static cake__deletions_t *reload_journal(cake__deletions_t *deletions)
+{
+    cake__deletions_t *loaded = open_journal(), *truncated = open_journal();
+    cake__buf_t saved = {.alloc = &cake__libc_alloc};
+    cake__deletions_save(deletions, &saved);
+    assert_false(cake__deletions_load(truncated, cake__slice(saved.data, saved.len - 1)));
+    assert_true(cake__deletions_load(loaded, cake__buf_slice(&saved)));
+    cake__buf_free(&saved);
+    close_journal(truncated);
+    close_journal(deletions);
+    return loaded;
+}
+
+static void a_snapshot_keeps_the_latest_entries_and_all_horizons(void **state)
+{
+    cake__deletions_t *source = open_journal(), *deletions = open_journal();
+    char key[32];
+    delete_range(source, "a", 11, 10000);
+    delete_range(deletions, "b", 10001, 20000);
+    cake__deletions_forget(deletions, 1, 20000);
+    move_bucket(source, deletions, "a", 3);
+    deletions = reload_journal(deletions);
+    for (unsigned version = 11; version <= 20000; version++) {
+        (void)snprintf(key, sizeof key, "{%c}%u", version <= 10000 ? 'a' : 'b', version);
+        assert_int_equal(cake__deletions_find(deletions, 0, S(key), version - 1), CAKE__KEY_CHANGED);
+        assert_int_equal(cake__deletions_find(deletions, 0, S(key), version), CAKE__KEY_UNCHANGED);
+    }
+    assert_int_equal(cake__deletions_find(deletions, 0, S("{a}"), 2), CAKE__KEY_MAY_HAVE_CHANGED);
+    assert_int_equal(cake__deletions_find(deletions, 0, S("{b}"), 0), CAKE__KEY_UNCHANGED);
+    assert_int_equal(cake__deletions_find(deletions, 1, S("{b}"), 19999), CAKE__KEY_MAY_HAVE_CHANGED);
+
+    delete_range(deletions, "b", 20001, 20010 + CAKE__CARRIED_MAX);
+    deletions = reload_journal(deletions);
+    assert_int_equal(cake__deletions_find(deletions, 0, S("{b}20010"), 20009), CAKE__KEY_MAY_HAVE_CHANGED);
+    assert_int_equal(cake__deletions_find(deletions, 0, S("{b}20011"), 20010), CAKE__KEY_CHANGED);
+    assert_int_equal(cake__deletions_find(deletions, 0, S("{b}"), 20010), CAKE__KEY_UNCHANGED);
+    assert_int_equal(cake__deletions_find(deletions, 2, S("{b}"), 0), CAKE__KEY_UNCHANGED);
+    close_journal(source);
+    close_journal(deletions);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(only_the_deleted_key_has_changed),
         cmocka_unit_test(a_lost_entry_raises_only_the_horizon_of_its_bucket),
         cmocka_unit_test(a_move_replaces_the_history_of_its_buckets),
+        cmocka_unit_test(a_snapshot_keeps_the_latest_entries_and_all_horizons),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

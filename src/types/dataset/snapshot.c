@@ -21,6 +21,7 @@ struct cake__dataset_view {
     uint64_t db_versions[CAKE__DATASET_DBS];
     staged_string_t *staged;
     size_t staged_count, staged_capacity;
+    cake__buf_t deletions;
 };
 
 typedef struct {
@@ -59,7 +60,9 @@ cake__dataset_view_t *cake__dataset_freeze(cake__dataset_t *dataset)
     CAKE_ASSERT(dataset->undo_count == 0 && !cake__garbage_has_snapshot(&dataset->garbage));
     view->dataset = dataset;
     view->version = dataset->version;
-    if (!note_staged_strings(view)) {
+    view->deletions.alloc = dataset->alloc;
+    cake__deletions_save(&dataset->deletions, &view->deletions);
+    if (view->deletions.err != 0 || !note_staged_strings(view)) {
         cake__dataset_release(view);
         return NULL;
     }
@@ -84,6 +87,7 @@ void cake__dataset_release(cake__dataset_view_t *view)
     for (size_t i = 0; i < CAKE__DATASET_DBS; i++)
         cake__free(dataset->alloc, view->objects[i].directory);
     cake__free(dataset->alloc, view->staged);
+    cake__buf_free(&view->deletions);
     cake__free(dataset->alloc, view);
     atomic_store(&dataset->garbage.hold.unsaved_parts, 0);
 }
@@ -178,6 +182,7 @@ int cake__dataset_save(const cake__dataset_view_t *view, int (*write)(void *arg,
 {
     saver_t saver = {view->version, write, arg, .block.bytes.alloc = view->dataset->alloc};
     const uint64_t width = CAKE__HASH_END / CAKE__SNAPSHOT_PARTS;
+    save_effect(&saver, &(cake__effect_t){CAKE__EFFECT_MESSAGE, .value = cake__buf_slice(&view->deletions)});
     save_staged_strings(&saver, view);
     for (uint64_t from = 0; from < CAKE__HASH_END && saver.err == 0; from += width) {
         save_part(&saver, view, from, from + width);
@@ -205,10 +210,20 @@ void cake__dataset_save_key(const cake__dataset_t *dataset, unsigned db, const c
     blocks->err = blocks->err != 0 ? blocks->err : saver.err;
 }
 
+/* Returns whether the block starts with a valid journal. */
+static bool load_deletions(cake__dataset_t *dataset, cake_slice_t block)
+{
+    cake__reader_t reader = cake__reader(block.data, block.len);
+    cake__effect_t effect = {0};
+    return cake__effect_read(&reader, &effect) && effect.type == CAKE__EFFECT_MESSAGE &&
+           cake__deletions_load(&dataset->deletions, effect.value);
+}
+
 int cake__dataset_load(cake__dataset_t *dataset, uint64_t bytes, int (*read)(void *arg, void *data, size_t len),
                        void *arg)
 {
     cake__buf_t block = {.alloc = dataset->alloc};
+    bool has_deletions = false;
     int err = 0;
     while (err == 0 && bytes > 0) {
         uint8_t length[LENGTH_BYTES] = {0};
@@ -221,10 +236,11 @@ int cake__dataset_load(cake__dataset_t *dataset, uint64_t bytes, int (*read)(voi
             err = cake__buf_extend(&block, len) == NULL ? CAKE_ENOMEM : read(arg, block.data, len);
         if (err == 0)
             err = cake__dataset_apply(dataset, cake__buf_slice(&block));
+        has_deletions = has_deletions || (err == 0 && load_deletions(dataset, cake__buf_slice(&block)));
         bytes -= LENGTH_BYTES + len;
     }
     cake__buf_free(&block);
-    for (unsigned db = 0; db < CAKE__DELETION_DBS; db++)
+    for (unsigned db = 0; db < CAKE__DELETION_DBS && !has_deletions; db++)
         cake__deletions_forget(&dataset->deletions, db, dataset->version);
     dataset->unsaved_count = 0;
     return err == 0 && dataset->misfit_count > 0 ? CAKE_ECORRUPT : err;

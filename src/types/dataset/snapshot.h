@@ -1,6 +1,9 @@
 /* snapshot.h: saving and loading a dataset. A snapshot is a sequence of blocks, each of which has a 32-bit length and
  * the effects that create some keys. Every block ends with a commit of the saved version. The effects of a key are
- * consecutive, but the keys have no particular order. */
+ * consecutive, but the keys have no particular order.
+ *
+ * The first effect is a MESSAGE with the journal of deletions (deletions.h). Versions up to 0.5.0 do not write that
+ * effect, and skip it when they load a snapshot. */
 #ifndef CAKE_TYPES_SNAPSHOT_H
 #define CAKE_TYPES_SNAPSHOT_H
 

@@ -2,6 +2,7 @@
  * versions do not repeat, and that a long command leaves no memory behind. */
 #include <datacake/consistent.h>
 
+#include "group/log/snapshot_policy.h"
 #include "node/features.h"
 #include "resp/modes/consistent/site_test.h"
 
@@ -251,6 +252,27 @@ static void a_watch_fails_after_the_group_was_deleted(void **state)
     test_close(&site.test);
 }
 
+static void a_watch_of_a_missing_key_survives_a_restart_from_snapshots(void **state)
+{
+    site_t site = {0};
+    open_led_site(&site);
+    pipeline_t untouched = send_commands(&site, 1, "SET other 1\r\nWATCH untouched\r\n");
+    pipeline_t deleted = send_commands(&site, 1, "WATCH deleted\r\n");
+    assert_reply(&site, 1, "SET deleted 1\r\nDEL deleted\r\n", ":1\r\n");
+    wait_ms(&site.test, 1000);
+    for (int id = 1; id <= 3; id++)
+        assert_int_equal(cake__groups_purge(site.test.nodes[id].groups), 0);
+    for (int id = 1; id <= 3; id++) {
+        crash_node(&site.test, id);
+        restart(&site.test.voting, id);
+        open_redis(&site, id);
+    }
+    wait_ms(&site.test, 10000);
+    assert_string_equal(run_watching(&site, &untouched), "*1\r\n:1\r\n");
+    assert_string_equal(run_watching(&site, &deleted), "*-1\r\n");
+    test_close(&site.test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -266,6 +288,7 @@ int main(void)
         cmocka_unit_test(a_split_group_serves_reads_and_rejects_writes),
         cmocka_unit_test(a_watch_fails_after_a_rescue),
         cmocka_unit_test(a_watch_fails_after_the_group_was_deleted),
+        cmocka_unit_test(a_watch_of_a_missing_key_survives_a_restart_from_snapshots),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);
