@@ -149,6 +149,26 @@ static void a_write_does_not_follow_one_that_has_passed_its_limit(void **state)
 }
 
 /* A node that returns from a partition spreads suspicions of healthy nodes. */
+static void an_earlier_failure_of_the_voter_lets_no_write_pass(void **state)
+{
+    voting_t voting = {0};
+    int first, second;
+    open_with_voters(&voting, "1");
+    slow_down(&voting, 20);
+    cake__peer_t *voter = cake__peer_find(store_at(&voting, ORIGIN), 1);
+    voter->sharding.failed_ns = voter->heard_ns + 1;
+    start_put(&voting, "key", "first", &first);
+    pass_ms(&voting, 5);
+    start_put(&voting, "key", "second", &second);
+    pass_ms(&voting, 5);
+    assert_true(cake_hlc_unix_ms(cake_clock_last(&store_at(&voting, ORIGIN)->node->clock)) <=
+                cake__wall_ms(store_at(&voting, ORIGIN)->env) + 100);
+    pass_ms(&voting, 500);
+    assert_true(first == 0 && second == 0);
+    assert_text(&voting.cluster, 1, "key", "second");
+    voting_close(&voting);
+}
+
 static void a_suspicion_alone_lets_no_write_pass(void **state)
 {
     voting_t voting = {0};
@@ -474,6 +494,7 @@ int main(void)
         cmocka_unit_test(a_refused_write_never_replaces_a_later_one),
         cmocka_unit_test(a_refused_write_waits_for_the_reply_to_a_later_one),
         cmocka_unit_test(a_write_does_not_follow_one_that_has_passed_its_limit),
+        cmocka_unit_test(an_earlier_failure_of_the_voter_lets_no_write_pass),
         cmocka_unit_test(a_suspicion_alone_lets_no_write_pass),
         cmocka_unit_test(a_write_that_is_close_to_its_limit_is_not_overtaken),
         cmocka_unit_test(a_local_write_does_not_overtake_a_split_write_after_a_leap),

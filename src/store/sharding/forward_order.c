@@ -138,14 +138,16 @@ static cake_hlc_t furthest_leap(const cake_store_t *store)
     return cake_hlc_from_parts(cake__wall_ms(store->env) + leap_ms, 0);
 }
 
-/* A write that has been passed fails if its voter refuses it. A suspicion can be wrong, so a suspect gets some time. */
+/* A write that has been passed fails if its voter refuses it. A suspicion can be wrong, and a voter may have
+ * recovered from a failure before the write, so such voters get some time. */
 static bool may_pass(const request_t *earlier)
 {
     const cake__peer_t *peer = earlier->peer;
     if (!earlier->is_sent || peer == NULL || earlier->stamp_limit > furthest_leap(peer->store))
         return false;
     const bool is_overdue = cake__now_ns(peer->store->env) >= earlier->sent_ns + SUSPECT_REPLY_MS * CAKE_NS_PER_MS;
-    return earlier->is_in_doubt || has_failed(peer) || !cake__peer_is_there(peer) || (is_unwell(peer) && is_overdue);
+    return earlier->is_in_doubt || (has_failed(peer) && peer->sharding.failed_ns > earlier->sent_ns) ||
+           !cake__peer_is_there(peer) || (is_unwell(peer) && is_overdue);
 }
 
 bool cake__tickets_pass_failed(request_t *request)
