@@ -33,16 +33,20 @@ cake__version_t cake__old_version(void)
     return (cake__version_t){cake__version_own().features & known, "0.4.0"};
 }
 
-/* An upgrade is a restart, and further faults may delay the news of it. */
+/* An upgrade is a restart, and further faults may delay the news of it. The request needs that news from every node
+ * that has had the old version, and not only from its replicas. */
 bool cake__excuse_old_version(const cake__needs_t *needs)
 {
     const cake__trial_t *trial = needs->node->trial;
     if (trial->shards == NULL || !trial->shards->has_upgrade)
         return false;
     bool has_old_node = false;
-    for (uint32_t i = 0; i < trial->first_count; i++)
+    cake__needs_t news = *needs;
+    for (uint32_t i = 0; i < trial->first_count; i++) {
         has_old_node |= cake__is_old_node(trial->nodes[i]);
-    return cake__waive(trial, "error-of-old-version", has_old_node) || cake__excuse_unavailable(needs);
+        news.essential |= (uint64_t)(trial->shards->old_starts[i] > 0) << i;
+    }
+    return cake__waive(trial, "error-of-old-version", has_old_node) || cake__excuse_unavailable(&news);
 }
 
 void cake__check_upgrade(cake__trial_node_t *node, const cake__sharded_t *keyspace)
