@@ -55,7 +55,9 @@
  *   REPLACED_DISKS    lists the replaced disks of the replicas when it exchanges registries
  *                     (store/replicas/registry.c)
  *   BACKDATING        obeys cake_write_options_t.as_of in forwarded calls of data types and Redis commands
- *   DELETIONS         applies the effect that carries the deletions of moving buckets (types/dataset/deletions.h) */
+ *   DELETIONS         applies the effect that carries the deletions of moving buckets (types/dataset/deletions.h)
+ *   SHARED_LOCKS      lets several prepared transactions read one key (resp/modes/consistent/leader/shard_state.h), and
+ *                     reads users with the rule pipeline-order */
 #define CAKE__FEATURES(X)                                                                                              \
     X(TELLS, 0, "versions")                                                                                            \
     X(SETTLES, 1, "settling")                                                                                          \
@@ -85,7 +87,8 @@
     X(READ_BARRIERS, 40, "consistency levels for scans and types")                                                     \
     X(REPLACED_DISKS, 41, "lists of replaced disks")                                                                   \
     X(BACKDATING, 42, "restores of missing keys into shards")                                                          \
-    X(DELETIONS, 43, "watches across moves of buckets")
+    X(DELETIONS, 43, "watches across moves of buckets")                                                                \
+    X(SHARED_LOCKS, 44, "ordered pipelines across shards")
 
 typedef enum cake__feature {
 #define CAKE__FEATURE_ENUM(name, bit, text) CAKE__FEATURE_##name = (bit),

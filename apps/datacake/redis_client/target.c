@@ -103,6 +103,10 @@ static bool target_connect(target_t *target)
     }
     target->has_strong_prefixes = *info_field(link->reply, "datacake_has_strong_prefixes") == '1';
     target->evicted_keys = strtoull(info_field(link->reply, "evicted_keys"), NULL, 10);
+    /* A node of version 0.5.0 rejects this command, and always has that order. */
+    link_queue(link, WORDS(WORD("CLIENT"), WORD("PIPELINE-ORDER"), WORD("SLOT")));
+    if (!link_next(link))
+        return false;
     link_queue(link, WORDS(WORD("CONFIG"), WORD("GET"), WORD("proto-max-bulk-len")));
     if (!link_next(link))
         return false;

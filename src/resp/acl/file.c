@@ -159,6 +159,7 @@ static void inherit_permissions(const cake__acl_user_t *configured, const cake__
     const bool is_ticket = cake__acl_read_ticket(cake__buf_slice(&ticket), &out->user);
     CAKE_ASSERT(is_ticket);
     out->user.inherits_permissions = true;
+    out->user.has_slot_order = configured->has_slot_order || replicated->has_slot_order;
     out->user.max_staleness_ms =
         configured->max_staleness_ms != 0 ? configured->max_staleness_ms : replicated->max_staleness_ms;
 }

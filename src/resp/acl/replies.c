@@ -34,7 +34,7 @@ void cake__acl_reply_user(const cake__reply_t *reply, const cake__acl_user_t *us
 {
     char staleness[STALENESS_TEXT_MAX];
     const char *const flags[] = {user->is_on ? "on" : "off", user->needs_no_password ? "nopass" : NULL,
-                                 staleness_text(user, staleness)};
+                                 staleness_text(user, staleness), user->has_slot_order ? CAKE__SLOT_ORDER_RULE : NULL};
     const size_t password_count = user->passwords.len / CAKE__ACL_DIGEST_LEN;
     cake__reader_t reader = cake__reader(user->permissions.data, user->permissions.len);
     cake__acl_selector_t selector = {0};
@@ -42,7 +42,7 @@ void cake__acl_reply_user(const cake__reply_t *reply, const cake__acl_user_t *us
     size_t count = 0;
     cake__reply_map(reply, 6);
     cake__reply_text(reply, "flags");
-    cake__reply_set(reply, 1 + (size_t)(flags[1] != NULL) + (flags[2] != NULL));
+    cake__reply_set(reply, 1 + (size_t)(flags[1] != NULL) + (flags[2] != NULL) + (flags[3] != NULL));
     for (size_t i = 0; i < CAKE_COUNT_OF(flags); i++) {
         if (flags[i] != NULL)
             cake__reply_text(reply, flags[i]);
@@ -79,6 +79,8 @@ void cake__acl_put_line(cake__buf_t *text, const cake__acl_user_t *user)
                    user->needs_no_password ? "nopass " : "");
     if (staleness_text(user, staleness) != NULL)
         put_rules(text, cake__slice_str(staleness));
+    if (user->has_slot_order)
+        put_rules(text, cake__slice_str(CAKE__SLOT_ORDER_RULE));
     for (size_t i = 0; i < user->passwords.len / CAKE__ACL_DIGEST_LEN; i++) {
         cake__put_u8(text, '#');
         put_rules(text, hash_text(user, i, hash));

@@ -408,10 +408,12 @@ static const char *apply_user_rule(user_draft_t *draft, cake_slice_t rule)
     } else if (cake__arg_is(rule, "nopass") || cake__arg_is(rule, "resetpass")) {
         draft->user.needs_no_password = cake__arg_is(rule, "nopass");
         draft->digest_count = 0;
+    } else if (cake__arg_is(rule, CAKE__SLOT_ORDER_RULE) || cake__arg_is(rule, "pipeline-order=connection")) {
+        draft->user.has_slot_order = cake__arg_is(rule, CAKE__SLOT_ORDER_RULE);
     } else if (cake__arg_is(rule, "clearselectors")) {
         draft->selectors.len = 0;
     } else if (cake__arg_is(rule, "reset")) {
-        draft->user.is_on = draft->user.needs_no_password = false;
+        draft->user.is_on = draft->user.needs_no_password = draft->user.has_slot_order = false;
         draft->digest_count = draft->selectors.len = 0;
         draft->user.max_staleness_ms = 0;
         selector_reset(&draft->root, draft->opens_channels);

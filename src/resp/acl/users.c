@@ -9,6 +9,7 @@
 #define FLAG_ON          1u
 #define FLAG_NO_PASSWORD 2u
 #define FLAG_STALENESS   4u
+#define FLAG_SLOT_ORDER  8u
 #define ALL_PERMISSIONS  "\5+@all\2~*\2&*"
 
 const cake__acl_user_t cake__acl_initial_default = {.name = {CAKE__ACL_DEFAULT, sizeof CAKE__ACL_DEFAULT - 1},
@@ -43,7 +44,8 @@ void cake__acl_put_user(cake__buf_t *out, const cake__acl_user_t *user)
 {
     cake__acl_put_ticket(out, user->name, user->permissions);
     cake__put_u8(out, (uint8_t)((user->is_on ? FLAG_ON : 0) | (user->needs_no_password ? FLAG_NO_PASSWORD : 0) |
-                                (user->max_staleness_ms != 0 ? FLAG_STALENESS : 0)));
+                                (user->max_staleness_ms != 0 ? FLAG_STALENESS : 0) |
+                                (user->has_slot_order ? FLAG_SLOT_ORDER : 0)));
     cake__put_u64(out, user->created);
     cake__put_varint(out, user->revocations);
     cake__put_u64(out, user->revoked_ms);
@@ -98,6 +100,7 @@ static bool get_user(cake__reader_t *reader, cake__acl_user_t *user)
     const unsigned flags = cake__get_u8(reader);
     user->is_on = (flags & FLAG_ON) != 0;
     user->needs_no_password = (flags & FLAG_NO_PASSWORD) != 0;
+    user->has_slot_order = (flags & FLAG_SLOT_ORDER) != 0;
     user->created = cake__get_u64(reader);
     user->revocations = cake__get_varint(reader);
     user->revoked_ms = cake__get_u64(reader);
@@ -108,7 +111,8 @@ static bool get_user(cake__reader_t *reader, cake__acl_user_t *user)
     for (cake__acl_selector_t selector; cake__acl_next_selector(&permissions, &selector);)
         continue;
     return reader->err == 0 && permissions.err == 0 && user->name.len > 0 && user->permissions.len > 0 &&
-           flags <= (FLAG_ON | FLAG_NO_PASSWORD | FLAG_STALENESS) && user->max_staleness_ms <= CAKE__MAX_STALENESS_MS &&
+           flags <= (FLAG_ON | FLAG_NO_PASSWORD | FLAG_STALENESS | FLAG_SLOT_ORDER) &&
+           user->max_staleness_ms <= CAKE__MAX_STALENESS_MS &&
            ((flags & FLAG_STALENESS) == 0 || user->max_staleness_ms != 0) &&
            user->passwords.len % CAKE__ACL_DIGEST_LEN == 0;
 }

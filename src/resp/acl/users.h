@@ -12,7 +12,8 @@
  *      permissions   the root selector, and then any further selectors
  *      selector      commands | keys | channels
  *
- * The staleness is a u32 that exists only if a flag says so. It requires CAKE__FEATURE_PIPELINES.
+ * The staleness is a u32 that exists only if a flag says so. It requires CAKE__FEATURE_PIPELINES. The flag
+ * for the order per slot requires CAKE__FEATURE_SHARED_LOCKS.
  *
  * The three strings of a selector are rules in their canonical form, separated by spaces, as ACL GETUSER shows them:
  * "-@all +get +@hash -hdel", "~cart:* %R~price:*" and "&news". check.c interprets these strings directly, so a node can
@@ -30,6 +31,7 @@
 #define CAKE__ACL_SET_MAX         (512u << 10) /* The limit applies to the encoded set. */
 #define CAKE__ACL_TICKET_MAX      (CAKE__ACL_NAME_MAX + CAKE__ACL_PERMISSIONS_MAX + 8u)
 #define CAKE__ACL_DIGEST_LEN      32u
+#define CAKE__SLOT_ORDER_RULE     "pipeline-order=slot"
 #define CAKE__MAX_STALENESS_MS    3600000u
 #define CAKE__ACL_DEFAULT         "default"
 
@@ -50,6 +52,7 @@ typedef struct cake__acl_user {
     uint64_t revocations;      /* This many changes have made a valid login invalid. */
     uint64_t revoked_ms;       /* The latest of those changes had this Unix time. */
     uint32_t max_staleness_ms; /* The user's connections start with this value of CLIENT MAX-STALENESS. */
+    bool has_slot_order;       /* The user's connections start with CLIENT PIPELINE-ORDER SLOT. */
     cake_slice_t passwords;    /* The bytes are the SHA-256 digests of the passwords. */
     cake_slice_t permissions;
     /* This configured default user (file.h) has no limits besides the denials, so the replicated permissions apply if

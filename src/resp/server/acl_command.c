@@ -45,9 +45,13 @@ static bool check_versions(cake__resp_call_t *call, const cake__acl_edit_t *edit
 {
     char lacking[CAKE__STORE_LACKING_TEXT];
     for (size_t i = 1; edit->verb == CAKE__ACL_SET_USER && i < edit->count; i++) {
-        if (cake__acl_is_staleness_rule(edit->words[i]) && !cake__arg_is(edit->words[i], "max-staleness=0") &&
-            cake__store_lacks(cake__session_of(call)->context->store, CAKE__FEATURE_PIPELINES, lacking)) {
-            cake__reply_error(&call->reply, "ERR a user cannot have max-staleness, because %s", lacking);
+        const cake_slice_t rule = edit->words[i];
+        const bool is_order = cake__arg_is(rule, CAKE__SLOT_ORDER_RULE);
+        if ((is_order || (cake__acl_is_staleness_rule(rule) && !cake__arg_is(rule, "max-staleness=0"))) &&
+            cake__store_lacks(cake__session_of(call)->context->store,
+                              is_order ? CAKE__FEATURE_SHARED_LOCKS : CAKE__FEATURE_PIPELINES, lacking)) {
+            cake__reply_error(&call->reply, "ERR a user cannot have %s, because %s",
+                              is_order ? CAKE__SLOT_ORDER_RULE : "max-staleness", lacking);
             return false;
         }
     }

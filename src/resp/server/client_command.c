@@ -77,6 +77,20 @@ static void run_switch(cake__resp_call_t *call)
     cake__reply_ok(&call->reply);
 }
 
+static void run_pipeline_order(cake__resp_call_t *call)
+{
+    cake__session_t *session = cake__session_of(call);
+    if (call->argc == 2) {
+        cake__reply_text(&call->reply, cake__has_slot_order(session) ? "slot" : "connection");
+    } else if (call->argc > 3 || !(cake__arg_is(call->argv[2], "slot") || cake__arg_is(call->argv[2], "connection"))) {
+        cake__reply_error(&call->reply, "ERR the order must be CONNECTION or SLOT");
+    } else {
+        session->has_pipeline_order = true;
+        session->has_slot_order = cake__arg_is(call->argv[2], "slot");
+        cake__reply_ok(&call->reply);
+    }
+}
+
 static void run_max_staleness(cake__resp_call_t *call)
 {
     cake__session_t *session = cake__session_of(call);
@@ -753,6 +767,8 @@ static const cake__command_t client_subcommands[] = {
     {"pause", run_pause, -3, CMD_ADMIN, GROUP_CONNECTION, NO_KEYS,
      "milliseconds [WRITE|ALL]", "Delays the commands of this node's clients.",
      .categories = ACL_ADMIN | ACL_CONNECTION},
+    {"pipeline-order", run_pipeline_order, -2, CMD_NO_BATCH, GROUP_CONNECTION, NO_KEYS,
+     "[CONNECTION|SLOT]", "Sets or returns which commands of a pipeline keep their order in sharded databases."},
     {"reply", run_reply, 3, CMD_NO_BATCH, GROUP_CONNECTION, NO_KEYS, "(ON|OFF|SKIP)", "Turns replies on or off."},
     {"restoring", run_restoring, -2, CMD_ADMIN | CMD_NO_BATCH, GROUP_CONNECTION, NO_KEYS,
      "[fence]", "Lets the connection load the databases that a restore has closed with this fence.",

@@ -32,6 +32,14 @@ static inline uint32_t cake__max_staleness_ms(const cake__session_t *session)
     return session->access.user != NULL ? session->access.user->max_staleness_ms : 0;
 }
 
+/* Returns whether a pipeline in a sharded database needs only the order of the commands on each slot. */
+static inline bool cake__has_slot_order(const cake__session_t *session)
+{
+    if (session->has_pipeline_order)
+        return session->has_slot_order;
+    return session->access.user != NULL && session->access.user->has_slot_order;
+}
+
 /* Returns the bytes that tell the leader of the consistent databases what the user may do. */
 static inline cake_slice_t cake__user_for_leader(const cake__session_t *session)
 {

@@ -61,6 +61,7 @@ void cake__session_reset(cake__session_t *session)
     session->name[0] = '\0';
     cake__log_out(session);
     session->is_silent = session->keeps_idle_times = session->is_catching_up = session->has_max_staleness = false;
+    session->has_pipeline_order = false;
     session->quorum_ns = session->conversion = session->as_of = 0;
     cake__multi_end(session);
     cake__unwatch(session);

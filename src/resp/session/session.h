@@ -160,6 +160,8 @@ typedef struct cake__session {
     uint64_t quorum_ns;      /* The latest CLIENT CATCH-UP began at this time. The value is 0 without one. */
     bool has_max_staleness;  /* CLIENT MAX-STALENESS has replaced the user's value by the next member. */
     uint32_t max_staleness_ms;
+    bool has_pipeline_order; /* CLIENT PIPELINE-ORDER has replaced the user's choice by the next member. */
+    bool has_slot_order;
     char name[CAKE__CLIENT_NAME_MAX];
     uint64_t conversion; /* The batch of a conversion has CAKE__CONVERSION_BIT and its fence here. Others have 0. */
 

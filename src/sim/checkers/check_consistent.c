@@ -125,7 +125,7 @@ void cake__forget_outcomes(cake__consistent_run_t *run, uint32_t first)
         demand->outcome = CAKE__DEMAND_UNCERTAIN;
         demand->present_tick = demand->expired_tick = 0;
         demand->is_found = false;
-        memset(demand->predecessors, 0, sizeof demand->predecessors);
+        demand->predecessor = 0;
         memset(demand->positions, 0, sizeof demand->positions);
     }
 }
@@ -354,10 +354,10 @@ static void add_dependencies(dependency_graph_t *graph, const cake__consistent_r
     add_edge(graph, run->demand_count + demand->sent_tick, demand->number);
     if (has_succeeded)
         add_edge(graph, demand->number, run->demand_count + demand->reply_tick);
+    add_edge(graph, demand->predecessor, demand->number);
     for (unsigned log = 0; log < CAKE__LOGS; log++) {
         const uint16_t *numbers = run->logs[log].numbers;
         const uint32_t length = demand->read_lengths[log];
-        add_edge(graph, demand->predecessors[log], demand->number);
         if (demand->positions[log] > 1)
             add_edge(graph, numbers[demand->positions[log] - 2], demand->number);
         if (!has_succeeded || (demand->reads >> log & 1) == 0)

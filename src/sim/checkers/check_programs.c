@@ -190,13 +190,14 @@ static bool complete_order(search_t *search, unsigned done, unsigned unknowns_le
     return false;
 }
 
-/* A pipeline keeps the order of the programs that share a key. A script with hidden keys may share any key. */
+/* With the order per slot, only the programs that share a key keep their order. A script with hidden keys may share any key. */
 static bool precedes(const cake__consistent_run_t *run, const cake__program_t *earlier, const cake__program_t *later)
 {
     const cake__demand_t *first = run->demands[earlier->number], *second = run->demands[later->number];
     return first->outcome == CAKE__DEMAND_SUCCEEDED &&
            (first->reply_tick < second->sent_tick ||
-            (earlier->pipeline == later->pipeline && (earlier->keys & later->keys) != 0 &&
+            (earlier->pipeline == later->pipeline &&
+             (!cake__program_has_slot_order(later) || (earlier->keys & later->keys) != 0) &&
              second->outcome == CAKE__DEMAND_SUCCEEDED));
 }
 

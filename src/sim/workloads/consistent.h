@@ -84,8 +84,8 @@ typedef struct cake__demand {
     uint32_t reply_tick;
     cake__trial_node_t *node;
     uint32_t starts; /* This number identifies the process of the node. */
-    /* These requests have succeeded earlier on the same connection, and must have run first. The number 0 is none. */
-    uint32_t predecessors[CAKE__LOGS];
+    /* This request has succeeded earlier on the same connection, and must have run first. The number 0 is none. */
+    uint32_t predecessor;
     uint32_t target;
     uint32_t copies;
     cake__batch_t *batch;
@@ -170,8 +170,8 @@ typedef struct cake__pipeline {
     uint32_t starts; /* This number identifies the process of the node. */
     uint32_t first;  /* The requests have the numbers from `first` to `end`, excluding `end`. */
     uint32_t end;
-    uint32_t next;                       /* This request gets the next reply. */
-    uint32_t last_successes[CAKE__LOGS]; /* The index is a value of log_slots. */
+    uint32_t next; /* This request gets the next reply. */
+    uint32_t last_success;
     uint64_t patience_ms;
     bool is_closed;
     bool is_of_crowd;

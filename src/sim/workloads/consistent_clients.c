@@ -388,19 +388,6 @@ static bool is_error_expected(const cake__consistent_run_t *run, const cake__dem
     return reports_failed_allocation(demand, error) && cake__excuse_error(&needs, CAKE__BY_ALLOC);
 }
 
-/* In a sharded database, only the commands on one slot keep their order. */
-static void note_predecessors(cake__pipeline_t *pipeline, cake__demand_t *demand)
-{
-    const unsigned logs = demand->kind == CAKE__DEMAND_WATCH ? 1u << demand->target : demand->reads | demand->appends;
-    const unsigned slots = pipeline->run->sharded != NULL ? cake__slots_of_logs(pipeline->run, logs) : 1;
-    for (unsigned slot = 0; slot < CAKE__LOGS; slot++) {
-        if ((slots >> slot & 1) == 0)
-            continue;
-        demand->predecessors[slot] = pipeline->last_successes[slot];
-        pipeline->last_successes[slot] = demand->number;
-    }
-}
-
 /* A program may ask for an error, even after it has written. The reference must then report the same error. */
 static bool is_result(const cake__demand_t *demand, cake_slice_t error)
 {
@@ -429,7 +416,8 @@ static void check_reply(cake__pipeline_t *pipeline, cake__demand_t *demand, cake
     } else {
         run->trial->successes++;
         demand->outcome = CAKE__DEMAND_SUCCEEDED;
-        note_predecessors(pipeline, demand);
+        demand->predecessor = pipeline->last_success;
+        pipeline->last_success = demand->number;
         check_success(run, demand, bytes);
     }
 }

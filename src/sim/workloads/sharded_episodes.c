@@ -52,13 +52,16 @@ static void add_program(cake__pipeline_t *pipeline, cake__demand_t *demand)
                                  .reply.alloc = &cake__libc_alloc};
     episode->count = demand->element + 1;
     cake__draw_program(episode, program);
+    const bool sets_order = cake__program_has_slot_order(program) && program->number == program->pipeline;
+    if (sets_order)
+        cake__pipeline_command(pipeline, "CLIENT PIPELINE-ORDER SLOT");
     if (program->is_transaction)
         cake__pipeline_command(pipeline, "MULTI");
     cake__put_bytes(&pipeline->out, program->commands.data, program->commands.len);
     note_bytes(pipeline->node, "request", demand->number, &program->commands);
     if (program->is_transaction)
         cake__pipeline_command(pipeline, "EXEC");
-    demand->replies_before = program->is_transaction ? 1 + program->count : 0;
+    demand->replies_before = sets_order + (program->is_transaction ? 1 + program->count : 0);
 }
 
 void cake__add_program_commands(cake__pipeline_t *pipeline, cake__demand_t *demand)

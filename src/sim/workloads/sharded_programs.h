@@ -40,6 +40,12 @@ typedef struct cake__program {
     cake__buf_t reply;
 } cake__program_t;
 
+/* Returns whether the connection of the program has asked for the order per slot. */
+static inline bool cake__program_has_slot_order(const cake__program_t *program)
+{
+    return program->pipeline % 3 == 0;
+}
+
 typedef struct cake__episode {
     struct cake__episode *next;
     cake__consistent_run_t *run;

@@ -137,3 +137,19 @@ cake__effect_type_t cake__effects_newest_type(cake_slice_t effects)
         newest = effect.type > newest ? effect.type : newest;
     return newest;
 }
+
+bool cake__effects_visit_keys(cake_slice_t effects, bool (*visit)(void *arg, unsigned db, cake_slice_t key), void *arg)
+{
+    cake__reader_t reader = cake__reader(effects.data, effects.len);
+    const void *last_key = NULL;
+    for (cake__effect_t effect = {0}; cake__effect_read(&reader, &effect);) {
+        if ((members_of[effect.type] & KEY) == 0)
+            continue;
+        if (effect.type == CAKE__EFFECT_RENAME && !visit(arg, (unsigned)effect.other_db, effect.name))
+            return false;
+        if (effect.key.data != last_key && !visit(arg, effect.db, effect.key))
+            return false;
+        last_key = effect.key.data;
+    }
+    return true;
+}

@@ -71,6 +71,9 @@ void cake__effects_mark_slow(cake__effect_writer_t *writer);
 /* Reads the next effect. *effect must be zeroed or hold the previous effect. Returns false at the end, or with
  * reader->err set if the bytes are malformed. */
 bool cake__effect_read(cake__reader_t *reader, cake__effect_t *effect);
+/* Calls `visit` for each key that the effects change, unless they change its whole database. A key may repeat. Returns
+ * false as soon as `visit` does. */
+bool cake__effects_visit_keys(cake_slice_t effects, bool (*visit)(void *arg, unsigned db, cake_slice_t key), void *arg);
 /* Returns the highest type among the effects. */
 cake__effect_type_t cake__effects_newest_type(cake_slice_t effects);
 

@@ -392,6 +392,7 @@ static void a_pipeline_orders_undeclared_keys(void **state)
     open_fixture(&fixture);
     for (int i = 0; i < 2; i++) {
         test_pipeline_t *pipeline = new_pipeline(&fixture.site);
+        pipeline->item.has_slot_order = i == 1;
         queue_command(pipeline, "SET %s 1", fixture.far.text);
         queue_script(&fixture, pipeline, "return R('INCR',far)");
         queue_command(pipeline, "INCR %s", fixture.far.text);
@@ -537,6 +538,74 @@ static void a_script_that_waits_for_whole_shards_reserves_them(void **state)
     }
 }
 
+/* The script uses its own shard as often as the other one, so it keeps its host. */
+static void a_guess_does_not_wait_for_a_lock(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    assert_script(&fixture, "return R('SET',far,'cached')", "+OK;");
+    lock_key(&fixture, 3, fixture.other, 3000);
+    test_pipeline_t *pipeline =
+        start_script(&fixture, "R('INCR',own) R('INCR',own) return R('GET',far) or R('GET',other)");
+    assert_in_range(finish_pipeline(&fixture.site, pipeline), 1, 100);
+    assert_replies(&fixture.site, pipeline, "$6cached;");
+    assert_script(&fixture, "R('INCR',own) R('GET',far) return R('GET',other)", "$-1;");
+    close_fixture(&fixture);
+}
+
+/* The first two guesses exceed the limits on operations and on bytes. */
+static void an_owner_skips_an_expensive_guess(void **state)
+{
+    static const char *const scripts[] = {"R('INCR',own) return R('GET',far) or R('LRANGE',other,0,-1)",
+                                          "R('INCR',own) return R('GET',far) or R('GET','{'..far..'}')",
+                                          "R('INCR',own) return R('GET',far) or R('KEYS','*')"};
+    fixture_t fixture;
+    open_fixture(&fixture);
+    assert_script(&fixture, "for i=1,3000 do R('RPUSH',other,i) end return R('SET',far,'cached')", "+OK;");
+    assert_script(&fixture, "return R('SETRANGE','{'..far..'}',199999,'x')", ":200000;");
+    move_nodes_apart(&fixture.site);
+    for (size_t i = 0; i < CAKE_COUNT_OF(scripts); i++) {
+        assert_script(&fixture, scripts[i], "$6cached;");
+        assert_in_range(fixture.transcript_len, 1, 90);
+    }
+    assert_script(&fixture, "local n=0 for i=1,30 do R('GET',own) n=n+#(R('GET','{'..far..'}') or '') end return n",
+                  ":6000000;");
+    assert_in_range(fixture.rounds, 2, 10);
+    close_fixture(&fixture);
+}
+
+/* The key `far` is probed before its write, and `own` is read after its later write. That state has never existed. */
+static void a_failure_on_probed_results_is_not_final(void **state)
+{
+    static const char script[] = "if R('EXISTS',far)<R('EXISTS',own) then string.rep('x',1e9) end return 7";
+    fixture_t fixture;
+    direct_write_t first, second;
+    open_fixture(&fixture);
+    move_nodes_apart(&fixture.site);
+    assert_script(&fixture, script, ":7;"); /* The host caches the script. */
+    test_pipeline_t *pipeline = start_script(&fixture, script);
+    await_transcript(&fixture, pipeline);
+    assert_false(pipeline->route->hosting.is_prepared);
+    start_direct_write(&fixture, &first, 3, "INCR", fixture.far);
+    start_direct_write(&fixture, &second, 2, "INCR", fixture.own);
+    finish(&fixture, pipeline, ":7;");
+    close_fixture(&fixture);
+}
+
+/* Each SORT exceeds the sandbox. */
+static void a_long_read_gets_its_full_limits_under_locks(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    assert_script(&fixture, "R('MSET',far,1,other,2) for i=1,5000 do R('RPUSH',own,i) end return 1", ":1;");
+    shard_led_by(&fixture.site, 2, 2)->runner->loop_budget = 64;
+    move_nodes_apart(&fixture.site);
+    assert_script(&fixture, "local n=0 for _,k in ipairs{far,other} do n=n+R('GET',k)+#R('SORT_RO',own) end return n",
+                  ":10003;");
+    assert_true(fixture.wasted_prepares > 0);
+    close_fixture(&fixture);
+}
+
 static void a_lock_that_stays_is_not_blamed_on_the_script(void **state)
 {
     fixture_t fixture;
@@ -579,7 +648,7 @@ static void a_full_shard_rejects_the_whole_script(void **state)
     move_nodes_apart(&fixture.site);
     assert_script(&fixture, "if R('EXISTS',far)==0 then R('INCR',other) end for i=1,90 do R('GET',own) R('GET',i) end",
                   "$-1;");
-    assert_in_range(fixture.rounds, 2, 16); /* The owner gets guessed calls again after a pause. */
+    assert_in_range(fixture.rounds, 2, 3);
     assert_script(&fixture, "R('INCR',other) R('DEL',far) return R('INCR',own)", ":1;");
     close_fixture(&fixture);
 }
@@ -675,6 +744,10 @@ int main(void)
         cmocka_unit_test(woken_clients_keep_their_order),
         cmocka_unit_test(a_listing_in_a_script_waits_for_the_locks_of_its_host),
         cmocka_unit_test(a_script_that_waits_for_whole_shards_reserves_them),
+        cmocka_unit_test(a_guess_does_not_wait_for_a_lock),
+        cmocka_unit_test(an_owner_skips_an_expensive_guess),
+        cmocka_unit_test(a_failure_on_probed_results_is_not_final),
+        cmocka_unit_test(a_long_read_gets_its_full_limits_under_locks),
         cmocka_unit_test(a_lock_that_stays_is_not_blamed_on_the_script),
         cmocka_unit_test(a_long_wait_for_a_lock_is_not_blamed_on_the_script),
         cmocka_unit_test(a_full_shard_rejects_the_whole_script),

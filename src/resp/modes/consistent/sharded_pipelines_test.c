@@ -107,6 +107,155 @@ static void units_that_share_a_key_keep_their_order(void **state)
     test_close(&site.test);
 }
 
+/* The first write of a pipeline meets a lock. Returns whether the last write, on another shard, overtakes it. */
+static bool is_overtaken(site_t *site, test_pipeline_t *pipeline, unsigned count)
+{
+    char command[64];
+    const cake__dataset_t *dataset = shard_led_by(site, 3, 3)->runner->shard_state.dataset;
+    const test_key_t last = key_on(site, 3, count);
+    (void)lock_key(site, 2, key_on(site, 2, 0));
+    for (unsigned i = 0; i + 1 < count; i++)
+        queue_command(pipeline, "SET %s 1", key_on(site, 2 - (int)(i % 2), i).text);
+    queue_command(pipeline, "SET %s 1", last.text);
+    start_pipeline(pipeline);
+    wait_ms(&site->test, 3000);
+    const bool has_run = cake__dataset_find(dataset, 0, S(last.text)) != NULL;
+    (void)end_lock(site, 2, CAKE__VERB_ABORT);
+    (void)finish_pipeline(site, pipeline);
+    assert_true(pipeline->count == count && strstr(pipeline->replies, "failed") == NULL);
+    free_pipeline(pipeline);
+    (void)snprintf(command, sizeof command, "DEL %s\r\n", last.text);
+    (void)call_shard(site, shard_led_by(site, 3, 1), (cake__envelope_t){CAKE__VERB_RUN}, command);
+    return has_run;
+}
+
+static void units_on_different_shards_keep_their_order_by_default(void **state)
+{
+    site_t site;
+    open_shards(&site);
+    for (unsigned count = 2; count <= 8; count += 6) {
+        assert_false(is_overtaken(&site, new_pipeline(&site), count));
+        test_pipeline_t *bulk = new_pipeline(&site);
+        bulk->item.has_slot_order = true;
+        assert_true(is_overtaken(&site, bulk, count));
+    }
+    test_close(&site.test);
+}
+
+static void a_connection_overrides_the_order_of_its_user(void **state)
+{
+    site_t site;
+    client_t client;
+    open_shards(&site);
+    client_open(&client, &site.test.voting.cluster, 1);
+    assert_answer(&client, "CLIENT PIPELINE-ORDER", "$10\r\nconnection\r\n");
+    assert_answer(&client, "ACL SETUSER default pipeline-order=slot", OK);
+    assert_answer(&client, "CLIENT PIPELINE-ORDER", "$4\r\nslot\r\n");
+    assert_answer(&client, "ACL LIST", "*1\r\n$54\r\nuser default on nopass pipeline-order=slot ~* &* +@all\r\n");
+    assert_answer(&client, "CLIENT PIPELINE-ORDER any", "-ERR the order must be CONNECTION or SLOT\r\n");
+    assert_answer(&client, "CLIENT PIPELINE-ORDER connection", OK);
+    assert_answer(&client, "CLIENT PIPELINE-ORDER", "$10\r\nconnection\r\n");
+    assert_answer(&client, "RESET", "+RESET\r\n");
+    assert_answer(&client, "CLIENT PIPELINE-ORDER", "$4\r\nslot\r\n");
+    client_close(&client);
+    test_close(&site.test);
+}
+
+static cake__shard_refusal_t try_command(site_t *site, cake__envelope_t envelope, const char *name, test_key_t key)
+{
+    char command[64];
+    (void)snprintf(command, sizeof command, "%s %s\r\n", name, key.text);
+    envelope.patience_ms = 60000;
+    return call_shard(site, shard_led_by(site, 2, 1), envelope, command).refusal;
+}
+
+static void transactions_share_the_lock_of_a_key_that_they_only_read(void **state)
+{
+    const cake__envelope_t run = {CAKE__VERB_RUN}, first = {CAKE__VERB_PREPARE, .id = LOCK_ID};
+    const cake__envelope_t second = {CAKE__VERB_PREPARE, .id = 8}, third = {CAKE__VERB_PREPARE, .id = 9};
+    site_t site;
+    open_shards(&site);
+    const test_key_t key = key_on(&site, 2, 0);
+    assert_int_equal(try_command(&site, first, "GET", key), CAKE__ACCEPTED);
+    assert_int_equal(try_command(&site, second, "DEL", key), CAKE__ACCEPTED); /* The key is missing. */
+    assert_int_equal(try_command(&site, run, "GET", key), CAKE__ACCEPTED);
+    assert_int_equal(try_command(&site, third, "INCR", key), CAKE__REFUSED_LOCKED);
+    (void)call_shard(&site, shard_led_by(&site, 2, 1), (cake__envelope_t){CAKE__VERB_ABORT, .id = second.id}, "");
+    assert_int_equal(try_command(&site, run, "INCR", key), CAKE__REFUSED_LOCKED);
+    consistent_of(&site, 2)->store->node->version.features &= ~(UINT64_C(1) << CAKE__FEATURE_SHARED_LOCKS);
+    assert_int_equal(try_command(&site, second, "GET", key), CAKE__REFUSED_LOCKED);
+    (void)end_lock(&site, 2, CAKE__VERB_ABORT);
+    assert_int_equal(try_command(&site, run, "INCR", key), CAKE__ACCEPTED);
+    test_close(&site.test);
+}
+
+/* Each pipeline increments the same key of node 2. With locks on that key, they would need three round trips each. */
+static void pipelines_on_the_same_shards_share_a_bundle(void **state)
+{
+    enum { COUNT = 12 };
+    site_t site;
+    test_pipeline_t *pipelines[COUNT];
+    uint64_t ms = 0;
+    open_shards(&site);
+    move_nodes_apart(&site);
+    for (unsigned i = 0; i < COUNT; i++) {
+        pipelines[i] = new_pipeline(&site);
+        for (int id = 1; id <= NODES; id++)
+            queue_command(pipelines[i], "INCR %s", key_on(&site, id, id == 2 ? 0 : i).text);
+        start_pipeline(pipelines[i]);
+    }
+    for (unsigned i = 0; i < COUNT; i++) {
+        ms += finish_pipeline(&site, pipelines[i]);
+        assert_null(strstr(pipelines[i]->replies, "failed"));
+        free_pipeline(pipelines[i]);
+    }
+    assert_in_range(ms / ROUND_TRIP_MS, 1, COUNT);
+    test_close(&site.test);
+}
+
+/* The first pipeline runs alone. The next two share a bundle, in which only the second one needs the locked key. */
+static void a_shared_bundle_gives_each_pipeline_its_own_outcome(void **state)
+{
+    site_t site;
+    test_pipeline_t *pipelines[3];
+    open_shards(&site);
+    for (unsigned has_lock = 0; has_lock <= 1; has_lock++) {
+        if (has_lock)
+            (void)lock_key(&site, 2, key_on(&site, 2, 4));
+        for (unsigned i = 0; i < CAKE_COUNT_OF(pipelines); i++) {
+            pipelines[i] = new_pipeline(&site);
+            for (int id = 1; id <= NODES; id++)
+                queue_command(pipelines[i], "INCRBY %s %u", key_on(&site, id, 3 * has_lock + i).text, 10 * i + id);
+            start_pipeline(pipelines[i]);
+        }
+        assert_replies(&site, pipelines[0], ":1;:2;:3;");
+        assert_in_range(finish_pipeline(&site, pipelines[2]), 0, 500);
+        assert_replies(&site, pipelines[2], ":21;:22;:23;");
+        assert_int_equal(pipelines[1]->is_done, !has_lock);
+        (void)end_lock(&site, 2, CAKE__VERB_ABORT);
+        assert_replies(&site, pipelines[1], ":11;:12;:13;");
+    }
+    test_close(&site.test);
+}
+
+/* The last pipeline uses RESP3. */
+static void pipelines_of_different_sessions_share_no_bundle(void **state)
+{
+    site_t site;
+    test_pipeline_t *pipelines[3];
+    open_shards(&site);
+    for (unsigned i = 0; i < CAKE_COUNT_OF(pipelines); i++) {
+        pipelines[i] = new_pipeline(&site);
+        pipelines[i]->item.protocol = i == 2 ? 3 : 2;
+        for (int id = 1; id <= NODES; id++)
+            queue_command(pipelines[i], "GETSET %s 1", key_on(&site, id, i).text);
+        start_pipeline(pipelines[i]);
+    }
+    for (unsigned i = 0; i < CAKE_COUNT_OF(pipelines); i++)
+        assert_replies(&site, pipelines[i], i == 2 ? "_;_;_;" : "$-1;$-1;$-1;");
+    test_close(&site.test);
+}
+
 /* An older leader would ignore the limits of a bundle. */
 static void a_cluster_with_an_older_node_has_no_bundles(void **state)
 {
@@ -210,7 +359,7 @@ static void a_locked_key_fails_only_its_own_units(void **state)
     test_pipeline_t *pipeline = new_pipeline(&site);
     for (unsigned i = 0; i < 3; i++)
         queue_command(pipeline, "MSET %s 1 %s 1", key_on(&site, 2, i).text, key_on(&site, 3, i).text);
-    assert_in_range(finish_pipeline(&site, pipeline), 0, 11000);
+    assert_in_range(finish_pipeline(&site, pipeline), 0, 12000);
     assert_replies(&site, pipeline, "+OK;failed;+OK;");
     test_close(&site.test);
 }
@@ -317,21 +466,21 @@ static void the_keys_of_a_caching_client_come_with_their_replies(void **state)
 {
     site_t site;
     open_shards(&site);
-    const test_key_t locked = key_on(&site, 2, 1), early = key_on(&site, 3, 2), bundled = key_on(&site, 3, 3);
+    const test_key_t locked = key_on(&site, 2, 1), early = key_on(&site, 3, 2), last = key_on(&site, 1, 3);
     (void)lock_key(&site, 2, locked);
     test_pipeline_t *pipeline = new_pipeline(&site);
-    pipeline->item.is_tracked = true;
+    pipeline->item.is_tracked = pipeline->item.has_slot_order = true;
     queue_command(pipeline, "GET %s", key_on(&site, 1, 0).text);
     queue_command(pipeline, "GET %s", locked.text);
     queue_command(pipeline, "GET %s", early.text);
-    queue_command(pipeline, "MGET %s %s", key_on(&site, 1, 4).text, bundled.text);
+    queue_command(pipeline, "GET %s", last.text);
     start_pipeline(pipeline);
     wait_ms(&site.test, 200);
     assert_int_equal(pipeline->count, 1);
     (void)end_lock(&site, 2, CAKE__VERB_ABORT);
     (void)finish_pipeline(&site, pipeline);
     assert_true(strstr(pipeline->uses, locked.text) && strstr(pipeline->uses, early.text) &&
-                strstr(pipeline->uses, bundled.text));
+                strstr(pipeline->uses, last.text));
     free_pipeline(pipeline);
     test_close(&site.test);
 }
@@ -344,6 +493,7 @@ static void a_pipeline_can_include_the_effects_of_other_shards(void **state)
     for (int sees_all_shards = 0; sees_all_shards <= 1; sees_all_shards++) {
         test_pipeline_t *pipeline = new_pipeline(&site);
         pipeline->sees_all_shards = sees_all_shards;
+        pipeline->item.has_slot_order = true;
         queue_command(pipeline, "GET %s", key_on(&site, 1, 0).text);
         queue_command(pipeline, "GET %s", key_on(&site, 2, 0).text);
         shard_led_by(&site, 3, 1)->noted = 0;
@@ -364,16 +514,23 @@ static void a_message_waits_for_the_writes_before_it(void **state)
 {
     site_t site;
     open_shards(&site);
-    (void)lock_key(&site, 2, key_on(&site, 2, 0));
-    const uint64_t commands = count_home_commands(&site);
-    test_pipeline_t *pipeline = new_pipeline(&site);
-    queue_command(pipeline, "SET %s 1", key_on(&site, 2, 0).text);
-    queue_command(pipeline, "PUBLISH news 1");
-    start_pipeline(pipeline);
-    wait_ms(&site.test, 200);
-    assert_int_equal(count_home_commands(&site), commands);
-    (void)end_lock(&site, 2, CAKE__VERB_ABORT);
-    assert_replies(&site, pipeline, "+OK;:0;");
+    for (int kind = 0; kind < 3; kind++) {
+        const bool is_bundle = kind == 2;
+        (void)lock_key(&site, 2, key_on(&site, 2, 0));
+        const uint64_t commands = count_home_commands(&site);
+        test_pipeline_t *pipeline = new_pipeline(&site);
+        pipeline->item.has_slot_order = kind == 1;
+        if (is_bundle)
+            queue_command(pipeline, "SET %s 1", key_on(&site, 3, 0).text);
+        queue_command(pipeline, "SET %s 1", key_on(&site, 2, 0).text);
+        queue_command(pipeline, "PUBLISH news 1");
+        start_pipeline(pipeline);
+        wait_ms(&site.test, 200);
+        assert_int_equal(count_home_commands(&site), commands);
+        (void)end_lock(&site, 2, CAKE__VERB_ABORT);
+        assert_replies(&site, pipeline, is_bundle ? "+OK;+OK;:0;" : "+OK;:0;");
+        assert_int_equal(count_home_commands(&site), commands + 1);
+    }
     test_close(&site.test);
 }
 
@@ -381,7 +538,11 @@ static void a_message_waits_for_the_writes_before_it(void **state)
 static void a_bundled_write_on_one_slot_is_applied_before_its_reply(void **state)
 {
     site_t site;
+    client_t client;
     open_shards(&site);
+    client_open(&client, &site.test.voting.cluster, 1);
+    assert_answer(&client, "CONFIG SET notify-keyspace-events KEA", OK);
+    client_close(&client);
     move_nodes_apart(&site);
     test_pipeline_t *pipeline = new_pipeline(&site);
     queue_command(pipeline, "MSET %s 1 %s 1", key_on(&site, 1, 0).text, key_on(&site, 2, 0).text);
@@ -425,7 +586,7 @@ static void a_bundle_with_an_unknown_outcome_is_not_sent_again(void **state)
 static test_pipeline_t *new_reads(const site_t *site)
 {
     test_pipeline_t *pipeline = new_pipeline(site);
-    pipeline->item.suits_replica = true;
+    pipeline->item.suits_replica = pipeline->item.has_slot_order = true;
     return pipeline;
 }
 
@@ -600,6 +761,7 @@ static void the_replies_of_an_unfinished_round_count_and_leave_with_their_client
     const cake__resp_server_t *server = server_on(&site, 1);
     client_open(&client, &site.test.voting.cluster, 1);
     client_open(&admin, &site.test.voting.cluster, 1);
+    assert_answer(&client, "CLIENT PIPELINE-ORDER SLOT", OK);
     (void)snprintf(commands, sizeof commands, "SETRANGE %s 499999 x", large.text);
     assert_answer(&client, commands, ":500000\r\n");
     cake__group_replica_t *stalled = shard_led_by(&site, 2, 2)->executor.group->replica;
@@ -638,6 +800,7 @@ static void replies_that_wait_in_a_route_count_as_client_memory(void **state)
     open_shards(&site);
     const test_key_t early = key_on(&site, 3, 0), large = key_on(&site, 2, 0);
     client_open(&client, &site.test.voting.cluster, 1);
+    assert_answer(&client, "ACL SETUSER default pipeline-order=slot", OK);
     (void)snprintf(command, sizeof command, "SETRANGE %s 499999 x\r\nSETRANGE %s 499999 x", early.text, large.text);
     assert_answer(&client, command, ":500000\r\n:500000\r\n");
     assert_int_equal(cake__run_on_loop(client.env, stop_reading, &client), 0);
@@ -750,6 +913,12 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_mixed_pipeline_needs_few_entries),
         cmocka_unit_test(units_that_share_a_key_keep_their_order),
+        cmocka_unit_test(units_on_different_shards_keep_their_order_by_default),
+        cmocka_unit_test(a_connection_overrides_the_order_of_its_user),
+        cmocka_unit_test(transactions_share_the_lock_of_a_key_that_they_only_read),
+        cmocka_unit_test(pipelines_on_the_same_shards_share_a_bundle),
+        cmocka_unit_test(a_shared_bundle_gives_each_pipeline_its_own_outcome),
+        cmocka_unit_test(pipelines_of_different_sessions_share_no_bundle),
         cmocka_unit_test(a_cluster_with_an_older_node_has_no_bundles),
         cmocka_unit_test(a_transaction_before_a_listing_is_one_unit),
         cmocka_unit_test(commands_on_two_distant_shards_need_few_round_trips),

@@ -83,8 +83,9 @@ typedef enum cake__envelope_flag {
     CAKE__BUNDLE = 1 << 6,      /* The transaction is refused as full if it needs a worker or a command is rejected. */
     CAKE__PULLS_AHEAD = 1 << 7, /* PULL continues after the previous piece, which the target has not staged yet. */
 
-    /* A leader without CAKE__FEATURE_DELETIONS ignores this flag. */
+    /* Version 0.5.0 ignores the next two flags. */
     CAKE__FOLLOWS_WRITES = 1 << 12, /* An item of a node waits for the prepared writes, as a listing does. */
+    CAKE__GRANTS_LOCKS = 1 << 13,   /* The sender obeys the member needs_locks of a host's report. */
 
     /* A leader without CAKE__FEATURE_CROSS_SHARD ignores the next five flags, and rejects the last two. */
     CAKE__KNOWS_HOSTS = 1 << 8, /* The sender understands notes, and can run a unit that uses several shards. */

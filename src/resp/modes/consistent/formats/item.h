@@ -56,8 +56,9 @@ typedef struct cake__item {
     cake_slice_t body;
 
     /* The remaining members are not encoded. */
-    bool suits_replica; /* The item only reads, so the replica on the client's node may run it. */
-    bool has_ping;      /* A caching client has sent PING between two units, and awaits all earlier invalidations. */
+    bool suits_replica;  /* The item only reads, so the replica on the client's node may run it. */
+    bool has_slot_order; /* Commands on different slots may take effect in any order. */
+    bool has_ping;       /* A caching client has sent PING between two units, and awaits all earlier invalidations. */
     cake__staleness_t staleness;
 } cake__item_t;
 

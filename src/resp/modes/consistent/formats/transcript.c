@@ -26,8 +26,9 @@ bool cake__remote_call_read(cake__reader_t *reader, cake__remote_call_t *out)
 
 void cake__host_report_encode(const cake__host_report_t *report, cake__buf_t *out)
 {
-    const uint64_t numbers[] = {report->has_writes,  report->has_matched, report->is_doubtful,
-                                report->certain_len, report->local_uses,  report->clock_ms};
+    const uint64_t numbers[] = {
+        report->has_writes,  report->has_matched, report->is_doubtful + 2u * report->needs_locks,
+        report->certain_len, report->local_uses,  report->clock_ms};
     for (size_t i = 0; i < CAKE_COUNT_OF(numbers); i++)
         cake__put_varint(out, numbers[i]);
     cake__put_bytes(out, report->calls.data, report->calls.len);
@@ -38,7 +39,9 @@ bool cake__host_report_decode(cake_slice_t bytes, cake__host_report_t *out)
     cake__reader_t reader = cake__reader(bytes.data, bytes.len);
     out->has_writes = cake__get_at_most(&reader, 1) != 0;
     out->has_matched = cake__get_at_most(&reader, 1) != 0;
-    out->is_doubtful = cake__get_at_most(&reader, 1) != 0;
+    const uint64_t doubts = cake__get_at_most(&reader, 3);
+    out->is_doubtful = (doubts & 1) != 0;
+    out->needs_locks = (doubts & 2) != 0;
     out->certain_len = cake__get_varint(&reader);
     out->local_uses = cake__get_varint(&reader);
     out->clock_ms = cake__get_varint(&reader);

@@ -12,7 +12,8 @@
  * transcript follows its u32 length, and precedes the other shards of DECIDE.
  *
  * An owner receives its calls as the body of a CAKE__ITEM_CALLS. Its reply is an error, or else a plus sign and the
- * results as strings. */
+ * results as strings. The data of the envelope is the u32 number of the calls that are no guesses. If a call fails, the
+ * data of the verdict is the u32 number of the calls before it. Version 0.5.0 ignores and omits these numbers. */
 #ifndef CAKE_RESP_MODES_CONSISTENT_FORMATS_TRANSCRIPT_H
 #define CAKE_RESP_MODES_CONSISTENT_FORMATS_TRANSCRIPT_H
 
@@ -50,6 +51,7 @@ typedef struct cake__host_report {
     bool has_writes;      /* The unit writes or publishes, or it needs the locks of whole shards. */
     bool has_matched;     /* The run has made exactly the calls of the transcript. */
     bool is_doubtful;     /* The next run will probably make other calls. */
+    bool needs_locks;     /* The run has failed on probed results. The flag is encoded as bit 1 of is_doubtful. */
     uint64_t certain_len; /* The calls in this many bytes do not depend on a guessed result. */
     uint64_t local_uses;  /* So many commands have used keys of the host. */
     uint64_t clock_ms;    /* The run has used this time. */

@@ -90,12 +90,14 @@ static bool lock_shard(cake__runner_t *runner)
 
 /* ---- Keys -------------------------------------------------------------------------------------------------------- */
 
-static bool is_locked(const cake__shard_state_t *shard_state, unsigned db, cake_slice_t key, unsigned bucket)
+/* A lock of the key counts only if it is at least as strong as `weakest`. */
+static bool is_locked(const cake__shard_state_t *shard_state, unsigned db, cake_slice_t key, unsigned bucket,
+                      cake__key_lock_t weakest)
 {
     const cake__prepared_t *move = shard_state->bucket_lock;
     return shard_state->shard_lock != NULL ||
            (move != NULL && move->db == db && cake__bucket_set_has(&move->buckets, bucket)) ||
-           (shard_state->locks[db].count > 0 && cake__map_get(&shard_state->locks[db], key) != NULL);
+           cake__key_lock_find(shard_state, db, key) >= weakest;
 }
 
 /* A large key that is renamed during each of its copies would keep the move from ending. */
@@ -146,7 +148,7 @@ static void record_key(cake__runner_t *runner, cake_slice_t key)
 }
 
 /* Returns whether another route has reserved the key. A route that has waited long reserves a key that is taken. */
-static bool yields_key(cake__runner_t *runner, cake_slice_t key, bool is_taken)
+static bool yields_key(cake__runner_t *runner, unsigned db, cake_slice_t key, bool is_taken)
 {
     cake__reservations_t *reservations = &runner->shard_state.reservations;
     cake__invocation_t *invocation = &runner->shard_state.invocation;
@@ -154,7 +156,7 @@ static bool yields_key(cake__runner_t *runner, cake_slice_t key, bool is_taken)
     const bool reserves = is_taken && envelope->waited_ms >= STARVING_MS;
     if (!reserves && reservations->by_key.count == 0)
         return false;
-    const uint64_t hash = cake__key_hash(runner->direct.db, key);
+    const uint64_t hash = cake__key_hash(db, key);
     const cake__reservation_t *held = cake__reservations_find(reservations, &invocation->claimant, hash);
     if (held == NULL && reserves)
         cake__reservations_add(reservations, &invocation->claimant, hash, false,
@@ -223,9 +225,10 @@ static bool check_key(cake__runner_t *runner, cake_slice_t key)
     CAKE_ASSERT(shard_state->number == CAKE__HOME || cake__bucket_epoch(&shard_state->maps, db, bucket) > 0);
     CAKE_ASSERT(!shard_state->stored.is_retired); /* A shard retires without buckets, and gains none afterward. */
     const bool is_taken =
-        is_locked(shard_state, db, key, bucket) ||
+        is_locked(shard_state, db, key, bucket,
+                  runner->has_shared_locks ? CAKE__KEY_IS_EXCLUSIVE : CAKE__KEY_IS_SHARED) ||
         (runner->context.phase.now_ns < shard_state->transfers.held_until_ns && cake__transfer_delays(runner, key));
-    if (yields_key(runner, key, is_taken) || is_taken || is_throttled(runner, db, bucket)) {
+    if (yields_key(runner, db, key, is_taken) || is_taken || is_throttled(runner, db, bucket)) {
         invocation->verdict.key_hash = cake__key_hash(db, key);
         return cake__refuse(runner, CAKE__REFUSED_LOCKED);
     }
@@ -263,7 +266,8 @@ static bool may_drop_key(const cake__direct_t *direct, unsigned db, cake_slice_t
     const cake__shard_state_t *shard_state = &runner_of(direct)->shard_state;
     const unsigned bucket = is_sharded(shard_state, db) ? cake__bucket_of(key) : 0;
     return shard_state->is_valid && cake__shard_state_owns(shard_state, db, bucket) &&
-           !is_locked(shard_state, db, key, bucket) && !cake__transfer_holds(runner_of(direct), db, key);
+           !is_locked(shard_state, db, key, bucket, CAKE__KEY_IS_SHARED) &&
+           !cake__transfer_holds(runner_of(direct), db, key);
 }
 
 /* ---- Listings ---------------------------------------------------------------------------------------------------- */
@@ -600,6 +604,26 @@ static bool exceeds_limits(const cake__runner_t *runner)
             (invocation->unadmitted != 0 || (cake__runner_has_written(runner) && cake__runner_is_full(runner))));
 }
 
+static bool admit_change(void *arg, unsigned db, cake_slice_t key)
+{
+    cake__runner_t *runner = arg;
+    if (cake__key_lock_find(&runner->shard_state, db, key) == CAKE__KEY_IS_FREE)
+        return true;
+    (void)yields_key(runner, db, key, true);
+    runner->shard_state.invocation.verdict.key_hash = cake__key_hash(db, key);
+    return cake__refuse(runner, CAKE__REFUSED_LOCKED);
+}
+
+/* A command passes shared locks, because only its effects show which keys it changes. A read can delete an expired key,
+ * and a write can change nothing. */
+static void check_shared_locks(cake__runner_t *runner)
+{
+    const cake__buf_t *effects = &runner->direct.effects.bytes;
+    const size_t start = runner->direct.command_start;
+    if (runner->context.txn.err == 0 && runner->shard_state.key_locks.count > 0 && effects->len > start)
+        (void)cake__effects_visit_keys(cake__slice(effects->data + start, effects->len - start), admit_change, runner);
+}
+
 /* Ends a unit that prepares or decides. */
 static int vote(cake__runner_t *runner, bool is_vetoed, uint32_t swapped_dbs)
 {
@@ -635,6 +659,7 @@ int cake__guard_end_unit(cake__runner_t *runner, bool is_vetoed)
     runner->context.event_alias = NULL;
     if (runner->context.txn.err == 0 && exceeds_limits(runner))
         (void)cake__refuse(runner, CAKE__REFUSED_FULL);
+    check_shared_locks(runner);
     /* A read that has effects has deleted an expired key. */
     invocation->verdict.is_unchanged = invocation->is_unchanged && runner->context.txn.err == 0 &&
                                        runner->direct.effects.bytes.len == runner->direct.command_start;

@@ -3,11 +3,12 @@
 #include "resp/protocol/reply_reader.h"
 #include "store/frontend.h"
 
-/* A script that lacks a reply from another shard continues with guessed replies. That part of the run may cost as much
- * as the part before it, plus these allowances. */
-#define GUESSED_CALLS   4096u /* The run may make this many further calls to other shards. */
-#define GUESSING_MS     20u   /* The run may take this much longer. */
-#define GUESSED_BUDGETS 4u    /* A run on a worker thread gets loop_budget times this many further operations. */
+/* The part of a run in the sandbox may cost as much as the part before it, plus these allowances. */
+#define GUESSED_CALLS     4096u  /* A run that has diverged may make this many further calls to other shards. */
+#define SANDBOX_MS        20u    /* The run may take this much longer. */
+#define SANDBOX_BUDGETS   4u     /* A run on a worker thread gets loop_budget times this many further operations. */
+#define PROBED_NS         20000u /* Each call with a probed result adds this time, and the following operations. */
+#define PROBED_OPERATIONS 32u
 
 #define REPORTED_BUCKETS    32u /* The planner binds no buckets of such a wide unit. */
 #define BYTES_PER_OPERATION 1024u
@@ -123,17 +124,37 @@ static void note_certain_call(cake__host_run_t *host, cake_slice_t call)
     host->has_guessed = *(const uint8_t *)call.data != CAKE__REMOTE_SWAP;
 }
 
-/* Limits the time and the operations of the part of a run that uses guessed replies. A wrong guess can lead a script to
- * an expensive command that it would never really run, and all other clients of the shard would wait for it. */
-static void limit_guesses(cake__runner_t *runner)
+/* A wrong result can lead a script to a loop or to an expensive command that it would never really run, and all other
+ * clients of the shard would wait for it. */
+static void enter_sandbox(cake__runner_t *runner)
 {
     cake_env_t *env = runner->context.store->env;
     const size_t work = runner->given_budget - runner->direct.budget;
     cake__host_of(runner)->cutoff_ns =
-        cake__deadline_ns(env, GUESSING_MS) + (cake__now_ns(env) - runner->context.phase.now_ns);
+        cake__deadline_ns(env, SANDBOX_MS) + (cake__now_ns(env) - runner->context.phase.now_ns);
     if (runner->is_on_worker) {
-        runner->direct.budget = work + GUESSED_BUDGETS * runner->loop_budget;
+        runner->direct.budget = work + SANDBOX_BUDGETS * runner->loop_budget;
         runner->given_budget = work + runner->direct.budget;
+    }
+}
+
+/* An older node would not repeat the run under locks, so its probes count as true results. */
+static bool has_probed_results(const cake__runner_t *runner)
+{
+    const cake__envelope_t *envelope = &runner->shard_state.invocation.envelope;
+    return envelope->verb == CAKE__VERB_RUN && (envelope->flags & CAKE__GRANTS_LOCKS) != 0;
+}
+
+static void widen_sandbox(cake__runner_t *runner, cake_slice_t result)
+{
+    cake__host_run_t *host = cake__host_of(runner);
+    const size_t operations = PROBED_OPERATIONS + (host->call.len + result.len) / PROBED_OPERATIONS;
+    if (host->cutoff_ns == 0)
+        enter_sandbox(runner);
+    host->cutoff_ns += PROBED_NS * operations / PROBED_OPERATIONS;
+    if (runner->is_on_worker) {
+        runner->direct.budget += operations;
+        runner->given_budget += operations;
     }
 }
 
@@ -152,10 +173,12 @@ cake_slice_t cake__host_call(cake__runner_t *runner)
             result = cake__get_string(&next, SIZE_MAX);
             host->unmatched = next;
             cake__txn_fail(&runner->context.txn, next.err);
+            if (has_probed_results(runner))
+                widen_sandbox(runner, result);
         } else if (host->diverged_count == 0) {
             host->diverged_count = host->call_count;
             note_certain_call(host, call);
-            limit_guesses(runner);
+            enter_sandbox(runner);
             index_predictions(runner);
         } else if (!host->has_guessed) {
             note_certain_call(host, call);
@@ -381,7 +404,7 @@ void cake__host_begin_unit(cake__runner_t *runner)
     host->is_active = true;
     host->unmatched = read_transcript(host);
     host->report = (cake__host_report_t){.clock_ms = runner->context.txn.now_ms};
-    host->call_count = host->diverged_count = 0;
+    host->call_count = host->diverged_count = host->cutoff_ns = 0;
     host->is_killed = host->had_copies = host->has_local_use = false;
 }
 
@@ -460,8 +483,9 @@ void cake__host_end_unit(cake__runner_t *runner)
     host->is_active = false;
     host->report.has_matched = host->diverged_count == 0 && cake__reader_done(&host->unmatched);
     host->report.has_writes |= cake__runner_has_written(runner) || runner->context.messages.len > 0;
+    host->report.needs_locks = txn->err != 0 && host->diverged_count == 0 && host->cutoff_ns != 0;
     const bool is_final = cake__runner_has_refused(runner) || host->is_killed ||
-                          (txn->err != 0 ? host->diverged_count == 0 || awaits_worker(runner) : may_commit(runner));
+                          (txn->err != 0 ? host->cutoff_ns == 0 || awaits_worker(runner) : may_commit(runner));
     if (!is_final)
         report_calls(runner);
     else if (txn->err == 0 && host->had_copies)

@@ -10,7 +10,10 @@
  * A run *matches* as long as it makes the calls of its transcript, and it then has their true results. After the first
  * difference, the run has *diverged*, and is certain to be rolled back. It continues for a while with guessed results,
  * only to discover further calls. The number of rounds thus follows the depth of the dependencies between the calls,
- * and not their number. */
+ * and not their number.
+ *
+ * Guessed results may be wrong, and probed results may belong to different moments. A run on such results is therefore
+ * confined to a *sandbox* of little time and work, and its failure is never final. Only locks grant the full limits. */
 #ifndef CAKE_RESP_MODES_CONSISTENT_LEADER_HOST_H
 #define CAKE_RESP_MODES_CONSISTENT_LEADER_HOST_H
 
@@ -34,7 +37,7 @@ typedef struct cake__host_run {
     size_t call_count;
 
     size_t diverged_count;                /* The run has diverged with this many calls, unless the number is 0. */
-    uint64_t cutoff_ns;                   /* A script that has diverged ends at this time. */
+    uint64_t cutoff_ns;                   /* The sandbox ends the run at this time, unless the time is 0. */
     bool has_guessed;                     /* Since it diverged, the run has made a call that has a reply. */
     bool is_guessing;                     /* The current command only produces a guess, so it may use any key. */
     bool is_killed;                       /* A client has killed the script. */

@@ -25,7 +25,7 @@ static void copy_effects(cake__runner_t *runner, cake__effect_writer_t *to)
         cake__effect_write(to, &(cake__effect_t){CAKE__EFFECT_AUTHOR, .version = runner->author});
 }
 
-/* Each lock has one holder, and the lock of the shard excludes all others. The guard has refused every other unit. */
+/* An exclusive lock has one holder, and the lock of the shard excludes all others. */
 static void assert_no_conflict(const cake__shard_state_t *shard_state, bool locks_all)
 {
     const cake__buf_t *keys = &shard_state->invocation.keys;
@@ -35,7 +35,7 @@ static void assert_no_conflict(const cake__shard_state_t *shard_state, bool lock
         const unsigned db = cake__get_u8(&reader);
         const cake_slice_t key = cake__get_string(&reader, SIZE_MAX);
         CAKE_ASSERT(reader.err == 0 && db < CAKE_REDIS_DBS_MAX);
-        CAKE_ASSERT(shard_state->locks[db].count == 0 || cake__map_get(&shard_state->locks[db], key) == NULL);
+        CAKE_ASSERT(cake__key_lock_find(shard_state, db, key) != CAKE__KEY_IS_EXCLUSIVE);
     }
 }
 

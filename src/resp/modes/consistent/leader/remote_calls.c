@@ -6,6 +6,12 @@
 
 #define BYTES_PER_OPERATION 1024u
 
+/* A guessed call gets GUESS_OPERATIONS, and one more for each ARGUMENT_BYTES of the call. For this purpose, RESULT_BYTES of
+ * its result count as an operation. */
+#define GUESS_OPERATIONS 1024u
+#define ARGUMENT_BYTES   4u
+#define RESULT_BYTES     64u
+
 static const uint8_t watch_results[] = {[CAKE__KEY_CHANGED] = 1, [CAKE__KEY_MAY_HAVE_CHANGED] = CAKE__WATCH_UNKNOWN};
 
 /* ---- Copies ------------------------------------------------------------------------------------------------------ */
@@ -187,25 +193,68 @@ static bool run_call(cake__runner_t *runner, const cake__remote_call_t *call, ca
     return cake__is_for_all_shards(call) || call->kind == CAKE__REMOTE_WRITE;
 }
 
+/* ---- Guesses ----------------------------------------------------------------------------------------------------- */
+
+/* The host may never make a guessed call, so the owner refuses an expensive one. The guesses share a credit of the work
+ * of the certain calls, so that a script with many large calls doubles its progress in each round. */
+static bool run_guess(cake__runner_t *runner, const cake__remote_call_t *call, cake__buf_t *result, size_t *credit)
+{
+    cake__txn_t *txn = &runner->context.txn;
+    const size_t budget = runner->direct.budget, most_bytes = result->max;
+    const size_t own = GUESS_OPERATIONS + call->bytes.len / ARGUMENT_BYTES, allowed = own + *credit;
+    const size_t given = runner->direct.budget = (size_t)cake__min_u64(budget, allowed);
+    result->max = (size_t)cake__min_u64(most_bytes, (uint64_t)allowed * RESULT_BYTES);
+    const bool writes = run_call(runner, call, result);
+    const size_t operations = given - runner->direct.budget, used = operations + result->len / RESULT_BYTES;
+    *credit -= cake__min_u64(*credit, used - cake__min_u64(used, own));
+    runner->direct.budget = budget - operations;
+    if ((txn->err == CAKE__PAUSED ? given < budget : txn->err == 0 && used > allowed) ||
+        (result->err == CAKE_ETOOBIG && result->max < most_bytes)) {
+        txn->err = result->err = 0;
+        (void)cake__refuse(runner, CAKE__REFUSED_FULL);
+    }
+    result->max = most_bytes;
+    return writes;
+}
+
+/* Returns whether a call counts as a write. A refusal for a moved bucket needs the data of the verdict for the maps. */
+static bool run_calls(cake__runner_t *runner, cake_slice_t calls)
+{
+    cake__txn_t *txn = &runner->context.txn;
+    cake__invocation_t *invocation = &runner->shard_state.invocation;
+    cake__buf_t *out = &runner->session.out, result = {.alloc = out->alloc, .max = out->max};
+    cake__reader_t reader = cake__reader(calls.data, calls.len);
+    const cake_slice_t data = invocation->envelope.data;
+    const uint64_t certain_count = data.len == sizeof(uint32_t) ? cake__load_le(data.data, data.len) : UINT64_MAX;
+    size_t credit = 0;
+    bool has_writes = false;
+    cake__remote_call_t call;
+    for (uint32_t count = 0; txn->err == 0 && out->err == 0 && cake__remote_call_read(&reader, &call); count++) {
+        const size_t budget = runner->direct.budget;
+        has_writes |=
+            count < certain_count ? run_call(runner, &call, &result) : run_guess(runner, &call, &result, &credit);
+        credit += count < certain_count ? budget - runner->direct.budget + result.len / RESULT_BYTES : 0;
+        cake__put_string(out, cake__buf_slice(&result));
+        out->err = out->err != 0 ? out->err : result.err;
+        cake__buf_clear(&result);
+        if ((txn->err != 0 || out->err != 0) && invocation->verdict.refusal != CAKE__REFUSED_MOVED)
+            cake__put_u32(&invocation->data, count);
+    }
+    cake__txn_fail(txn, reader.err);
+    cake__buf_free(&result);
+    return has_writes;
+}
+
 /* A script that has begun to write on the host must not fail halfway, so a full shard rejects all calls or none. */
 void cake__remote_calls_run(cake__runner_t *runner, cake_slice_t calls)
 {
     cake__txn_t *txn = &runner->context.txn;
-    cake__buf_t *out = &runner->session.out, result = {.alloc = out->alloc, .max = out->max};
+    cake__buf_t *out = &runner->session.out;
     const bool is_full = runner->direct.is_full;
     const uint64_t bytes = cake__dataset_bytes(runner->direct.dataset);
-    cake__reader_t reader = cake__reader(calls.data, calls.len);
-    bool has_writes = false;
     runner->direct.is_full = false;
     cake__put_u8(out, '+');
-    for (cake__remote_call_t call; txn->err == 0 && out->err == 0 && cake__remote_call_read(&reader, &call);) {
-        has_writes |= run_call(runner, &call, &result);
-        cake__put_string(out, cake__buf_slice(&result));
-        out->err = out->err != 0 ? out->err : result.err;
-        cake__buf_clear(&result);
-    }
-    cake__txn_fail(txn, reader.err);
-    cake__buf_free(&result);
+    const bool has_writes = run_calls(runner, calls);
     const bool has_grown = txn->err == 0 && out->err == 0 && cake__dataset_bytes(runner->direct.dataset) > bytes;
     if (has_grown && runner->direct.full_disk != NULL) {
         cake__direct_reject_growth(txn, runner->direct.full_disk);

@@ -96,6 +96,7 @@ typedef struct cake__runner {
 
     bool has_copy_effect;          /* All nodes can apply the effect COPY. */
     bool has_deletions_effect;     /* All nodes can apply the effect DELETIONS. */
+    bool has_shared_locks;         /* Any later leader can load two transactions that lock the same key. */
     uint64_t clone_bytes;          /* The clones between two snapshots may have this size (clones.c). */
     uint64_t earlier_cloned_bytes; /* The dataset had cloned this much before the current request. */
 

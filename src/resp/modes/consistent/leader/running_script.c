@@ -39,14 +39,13 @@ static void begin_script(cake__resp_call_t *call, cake__script_kind_t kind, cake
     atomic_store(&runner->script.activity, kind == CAKE__SCRIPT_FUNCTION ? CAKE__RUNS_FUNCTION : CAKE__RUNS_SCRIPT);
 }
 
-/* A guessed reply can make a script loop forever. */
+/* A guessed or probed reply can make a script loop forever. */
 static bool is_script_killed(const cake__resp_call_t *call)
 {
     cake__runner_t *runner = cake__runner_of(call);
     const cake__host_run_t *host = &runner->shard_state.host;
     return atomic_load(&runner->script.activity) == CAKE__RUNS_KILLED ||
-           (host->is_active && host->diverged_count != 0 &&
-            cake__now_ns(runner->context.store->env) >= host->cutoff_ns);
+           (host->is_active && host->cutoff_ns != 0 && cake__now_ns(runner->context.store->env) >= host->cutoff_ns);
 }
 
 static bool end_script(cake__resp_call_t *call, const cake__script_start_t *start, bool has_timed_out)

@@ -2,6 +2,8 @@
 #include "storage/storage.h"
 
 #define STATE_RECORD CAKE__SHARD_STATE_RECORDS "state"
+#define IS_EXCLUSIVE 1u
+#define LOCK_USE     2u
 
 /* ---- Records ----------------------------------------------------------------------------------------------------- */
 
@@ -126,11 +128,49 @@ cake_slice_t cake__shard_state_prepared_effects(const cake__runner_t *runner, ui
     return read_prepared(find_prepared_record(runner, id), &(cake__prepared_t){.id = id});
 }
 
+/* The value of a key's lock is the number of its uses by prepared transactions, times LOCK_USE, plus IS_EXCLUSIVE. */
+static uintptr_t get_lock(const cake__shard_state_t *shard_state, uint64_t hash)
+{
+    return (uintptr_t)cake__map_get_u64(&shard_state->key_locks, hash);
+}
+
+static void put_lock(cake__shard_state_t *shard_state, uint64_t hash, uintptr_t value)
+{
+    cake__map_t *locks = &shard_state->key_locks;
+    if (value >= LOCK_USE)
+        shard_state->is_valid &= cake__map_put_u64(locks, hash, (void *)value) == 0;
+    else if (cake__map_remove_u64(locks, hash) != NULL && locks->count == 0)
+        cake__map_clear(locks);
+}
+
+cake__key_lock_t cake__key_lock_find(const cake__shard_state_t *shard_state, unsigned db, cake_slice_t key)
+{
+    const uintptr_t value = shard_state->key_locks.count == 0 ? 0 : get_lock(shard_state, cake__key_hash(db, key));
+    return value == 0 ? CAKE__KEY_IS_FREE : (value & IS_EXCLUSIVE) != 0 ? CAKE__KEY_IS_EXCLUSIVE : CAKE__KEY_IS_SHARED;
+}
+
+static void count_uses(cake__shard_state_t *shard_state, const cake__prepared_t *prepared, bool is_added)
+{
+    for (cake__reader_t keys = cake__reader(prepared->keys.data, prepared->keys.len); cake__reader_left(&keys) > 0;) {
+        const unsigned db = cake__get_u8(&keys);
+        const uint64_t hash = cake__key_hash(db, cake__get_string(&keys, SIZE_MAX));
+        const uintptr_t value = get_lock(shard_state, hash);
+        put_lock(shard_state, hash, is_added ? value + LOCK_USE : value - cake__min_u64(value, LOCK_USE));
+    }
+}
+
+static bool make_exclusive(void *shard_state, unsigned db, cake_slice_t key)
+{
+    const uint64_t hash = cake__key_hash(db, key);
+    put_lock(shard_state, hash, get_lock(shard_state, hash) | IS_EXCLUSIVE);
+    return true;
+}
+
 static void add_prepared(cake__runner_t *runner, uint64_t id, cake_slice_t value)
 {
     cake__shard_state_t *shard_state = &runner->shard_state;
     cake__prepared_t found = {.id = id, .since_ns = runner->context.phase.now_ns};
-    (void)read_prepared(value, &found);
+    const cake_slice_t effects = read_prepared(value, &found);
     cake__prepared_t *prepared = cake__malloc(shard_state->maps.alloc, sizeof *prepared + found.keys.len);
     if (prepared == NULL) {
         shard_state->is_valid = false;
@@ -144,20 +184,13 @@ static void add_prepared(cake__runner_t *runner, uint64_t id, cake_slice_t value
     shard_state->is_valid &= cake__map_put_u64(&shard_state->prepared_by_id, id, prepared) == 0;
     if (prepared->kind != CAKE__LOCKS_KEYS)
         *(prepared->kind == CAKE__LOCKS_SHARD ? &shard_state->shard_lock : &shard_state->bucket_lock) = prepared;
-    for (cake__reader_t keys = cake__reader(prepared->keys.data, prepared->keys.len); cake__reader_left(&keys) > 0;) {
-        cake__map_t *locks = &shard_state->locks[cake__get_u8(&keys) % CAKE_REDIS_DBS_MAX];
-        shard_state->is_valid &= cake__map_put(locks, cake__get_string(&keys, SIZE_MAX), prepared) == 0;
-    }
+    count_uses(shard_state, prepared, true);
+    (void)cake__effects_visit_keys(effects, make_exclusive, shard_state);
 }
 
 static void remove_prepared(cake__shard_state_t *shard_state, cake__prepared_t *prepared)
 {
-    for (cake__reader_t keys = cake__reader(prepared->keys.data, prepared->keys.len); cake__reader_left(&keys) > 0;) {
-        cake__map_t *locks = &shard_state->locks[cake__get_u8(&keys) % CAKE_REDIS_DBS_MAX];
-        (void)cake__map_remove(locks, cake__get_string(&keys, SIZE_MAX));
-        if (locks->count == 0)
-            cake__map_clear(locks);
-    }
+    count_uses(shard_state, prepared, false);
     if (shard_state->shard_lock == prepared)
         shard_state->shard_lock = NULL;
     if (shard_state->bucket_lock == prepared)
@@ -231,8 +264,7 @@ static void clear_shard_state(cake__shard_state_t *shard_state)
     while (!cake__list_is_empty(&shard_state->prepared))
         remove_prepared(shard_state, CAKE_CONTAINER_OF(shard_state->prepared.next, cake__prepared_t, link));
     cake__map_free(&shard_state->prepared_by_id);
-    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
-        cake__map_free(&shard_state->locks[db]);
+    cake__map_free(&shard_state->key_locks);
     cake__bucket_maps_free(&shard_state->maps);
     cake__outflow_end(shard_state);
     cake__size_scan_reset(shard_state);
@@ -300,8 +332,7 @@ void cake__shard_state_init(cake__shard_state_t *shard_state, const cake_alloc_t
     cake__host_init(&shard_state->host, alloc);
     cake__list_init(&shard_state->prepared);
     cake__map_init(&shard_state->prepared_by_id, alloc);
-    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
-        cake__map_init_unordered(&shard_state->locks[db], alloc);
+    cake__map_init_unordered(&shard_state->key_locks, alloc);
 }
 
 void cake__shard_state_free(cake__shard_state_t *shard_state)

@@ -69,6 +69,9 @@ typedef struct cake__prepared {
     bool has_effects;
 } cake__prepared_t;
 
+/* A transaction has an exclusive lock on the keys that its effects change, and a shared lock on its other keys. */
+typedef enum cake__key_lock { CAKE__KEY_IS_FREE, CAKE__KEY_IS_SHARED, CAKE__KEY_IS_EXCLUSIVE } cake__key_lock_t;
+
 typedef struct cake__stored_state {
     uint64_t fence;           /* The shard commits only transactions that have begun with this fence. */
     uint64_t arrival_version; /* The latest buckets have arrived in this version. */
@@ -174,7 +177,7 @@ typedef struct cake__shard_state {
     uint32_t sharded_dbs;  /* A shard has all bits. The home group has those of its plan. */
     cake__list_t prepared; /* The oldest transaction comes first. */
     cake__map_t prepared_by_id;
-    cake__map_t locks[CAKE_REDIS_DBS_MAX];
+    cake__map_t key_locks; /* The keys are hashes (cake__key_hash), and cake__key_lock_find decodes the values. */
     const cake__prepared_t *shard_lock; /* Each of these two locks has at most one holder. */
     const cake__prepared_t *bucket_lock;
     uint64_t closed_until_ns; /* No transaction locks keys until this time, so that a wider lock gets its turn. */
@@ -259,6 +262,7 @@ cake_slice_t cake__shard_state_prepared_effects(const struct cake__runner *runne
 void cake__shard_state_update_locks(struct cake__runner *runner, uint64_t id);
 /* Notes that a prepared write may have changed any key in the current version of the dataset. */
 void cake__shard_state_raise_commit_versions(cake__shard_state_t *shard_state);
+cake__key_lock_t cake__key_lock_find(const cake__shard_state_t *shard_state, unsigned db, cake_slice_t key);
 /* Loads the stored state, the maps and the plan. */
 void cake__shard_state_read_records(struct cake__runner *runner);
 /* Ends a unit that may have stored the state, the maps or the plan. Returns false after a refusal. */

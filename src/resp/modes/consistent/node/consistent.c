@@ -161,6 +161,7 @@ cake__execution_outcome_t cake__consistent_execute(cake__executor_t *executor, c
         shard->runner->direct.has_ranges = cake__store_understands(consistent->store, CAKE__FEATURE_RANGES);
         shard->runner->has_copy_effect = cake__store_understands(consistent->store, CAKE__FEATURE_PIPELINES);
         shard->runner->has_deletions_effect = cake__store_understands(consistent->store, CAKE__FEATURE_DELETIONS);
+        shard->runner->has_shared_locks = cake__store_understands(consistent->store, CAKE__FEATURE_SHARED_LOCKS);
     }
     shard->runner->number = execution->number;
     const cake__execution_outcome_t outcome = cake__runner_execute(shard->runner, execution);

@@ -467,6 +467,7 @@ static cake__item_t describe_client(const cake__resp_call_t *call)
         .author = session->tracking.is_noloop ? session->id : session->conversion,
         .script_timeout_ms = (uint64_t)session->context->script_timeout_ms,
         .user = cake__user_for_leader(session),
+        .has_slot_order = cake__has_slot_order(session),
         .staleness = {cake__max_staleness_ms(session), session->consistent->wrote_ns}};
     if (session->state.blocked_until_ms != 0)
         item.resume = cake__buf_slice(&session->caller.resume);

@@ -18,8 +18,10 @@
 
 #define READ_ATTEMPTS   3u    /* A read uses locks after this many attempts. */
 #define PATIENCE_MAX_MS 4000u /* If this node fails, other commands wait this long for its locks. */
-#define BUNDLE_WAITS    2u    /* A bundle gives up after this many retries, because one key delays all its units. */
-#define CHAIN_MS        1500u /* Units that could only run one after the other stay in their bundle for this long. */
+#define BUNDLE_MS       1500u /* A bundle gives up after waiting this long, because one key delays all its units. */
+#define SHARED_MS       250u  /* A bundle of several pipelines gives up after this time, so that they try separately. */
+#define SHARED_TRIPS    8u    /* That time grows by this many round trips. */
+#define CONTENDED_MS    1000u /* If two bundles meet the same lock, its shard decides the bundles for this long. */
 #define CLOCK_AGE_MS    250u /* An attempt that still waits after this time starts again, because its TTLs have aged. */
 #define SAVED_MS        10u  /* A decider without keys costs further entries, so it has to save this much time. */
 #define LATE_MS         1000u /* A shard accepts the time of an envelope whose delay is shorter. */
@@ -73,23 +75,27 @@ void cake__coordinator_fail(cake__routing_t *route, const cake__route_part_t *pa
     cake__route_answer(route, is_in_doubt ? CAKE_EUNCERTAIN : err);
 }
 
-/* A bundle of reads takes no locks, because most of its units would succeed without them. */
-static bool has_reached_limit(const cake__routing_t *route, const cake__route_part_t *part)
+/* Returns the error with which a bundle gives up, or 0. A bundle of reads takes no locks, because most of its units
+ * would succeed without them. */
+static int check_bundle_limits(const cake__routing_t *route, const cake__route_part_t *part)
 {
-    if (route->limits != 0 && part->refusal == CAKE__REFUSED_FULL)
-        return true;
-    if (!is_bundle(route) || (route->isolation == CAKE__READS && route->attempts >= READ_ATTEMPTS))
-        return is_bundle(route);
-    return route->is_chain ? cake__now_ns(route->consistent->store->env) - route->start_ns >= CHAIN_MS * CAKE_NS_PER_MS
-                           : route->waits >= BUNDLE_WAITS;
+    const cake__shard_t *shard = cake__shards_find(route->consistent, part->shard);
+    const uint64_t trips_ms = shard == NULL ? 0 : SHARED_TRIPS * shard->latency_ns / CAKE_NS_PER_MS;
+    const uint64_t limit_ms =
+        cake__is_shared_bundle(route) ? cake__min_u64(SHARED_MS + trips_ms, BUNDLE_MS) : BUNDLE_MS;
+    if (cake__now_ns(route->consistent->store->env) - route->start_ns >= limit_ms * CAKE_NS_PER_MS)
+        return CAKE_ENOTENOUGHNODES;
+    const bool keeps_changing = route->isolation == CAKE__READS && route->attempts >= READ_ATTEMPTS;
+    return part->refusal == CAKE__REFUSED_FULL || keeps_changing ? CAKE_EBUSY : 0;
 }
 
 /* Takes the step after a delay, unless the route has to give up on the part. */
 static void retry_step(cake__routing_t *route, const cake__route_part_t *part, void (*step)(cake__routing_t *route))
 {
+    const int err = route->is_bundle ? check_bundle_limits(route, part) : 0;
     route->step = step;
-    if (has_reached_limit(route, part))
-        cake__coordinator_fail(route, part, CAKE_EBUSY);
+    if (err != 0)
+        cake__coordinator_fail(route, part, err);
     else if (!cake__route_wait(route, part->refusal != CAKE__REFUSED_LOCKED))
         cake__coordinator_fail(route, part, CAKE_ENOTENOUGHNODES);
 }
@@ -420,21 +426,34 @@ static void collect_votes(cake__routing_t *route)
 /* A transaction with a host reserves its keys in any order, and may be waiting for the locks of this one. */
 static bool may_wait_for(const cake__routing_t *route, const cake__route_part_t *locked)
 {
+    bool holds_locks = false;
     if ((locked->verdict.notes & CAKE__IS_RESERVED) != 0 || has_old_time(route))
         return false;
     CAKE__PARTS_FOR_EACH(part, route)
     {
         if (part->may_hold_locks && part->shard > locked->shard)
             return false;
+        holds_locks |= part->may_hold_locks;
     }
-    return true;
+    return holds_locks || route->shard_set == 0; /* A bundle can grow in a new attempt. */
+}
+
+/* The events of a single command precede those of all later commands on its slot, also on other keys. */
+static bool has_bundled_events(const cake__routing_t *route)
+{
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        if ((part->verdict.notes & CAKE__HAS_MESSAGES) != 0)
+            return route->is_bundle;
+    }
+    return false;
 }
 
 /* The envelopes that commit precede the client's next command in the queues of the shards. */
 static void announce_commit(cake__routing_t *route)
 {
     CAKE_ASSERT(route->decider->stage == CAKE__PART_ACCEPTED && route->decider->envelope.verb == CAKE__VERB_DECIDE);
-    if (!route->caller.awaits_commit && !route->changes_catalog)
+    if (!route->caller.awaits_commit && !route->changes_catalog && !has_bundled_events(route))
         answer_now(route);
     commit_parts(route);
 }
@@ -444,17 +463,31 @@ void cake__coordinator_commit(cake__routing_t *route)
     cake__route_compute(route, merge_all_results, announce_commit);
 }
 
+/* A decider takes no locks, so bundles that share a key need not wait for each other if its shard decides. The node
+ * keeps its choice for a while, because the keys of several shards may be contended. */
+static void note_contention(const cake__routing_t *route, const cake__route_part_t *locked)
+{
+    cake__sharding_t *sharding = &route->consistent->sharding;
+    const bool is_repeated = sharding->conflict_hash == locked->verdict.key_hash;
+    sharding->conflict_hash = locked->verdict.key_hash;
+    if (!is_repeated || cake__now_ns(route->consistent->store->env) < sharding->contended_until_ns)
+        return;
+    sharding->contended_shard = locked->shard;
+    sharding->contended_until_ns = cake__deadline_ns(route->consistent->store->env, CONTENDED_MS);
+}
+
 static void end_voting(cake__routing_t *route)
 {
     const cake__route_part_t *obstacle = cake__coordinator_review(route);
+    if (route->is_bundle && route->waits == 0 && obstacle != NULL && obstacle->refusal == CAKE__REFUSED_LOCKED)
+        note_contention(route, obstacle);
     if (obstacle == NULL && route->decider != NULL && route->decider->stage == CAKE__PART_ACCEPTED) {
         cake__coordinator_commit(route);
     } else if (obstacle == NULL) {
         collect_votes(route);
     } else if (obstacle->err != 0) {
         cake__coordinator_fail(route, obstacle, obstacle->err);
-    } else if (obstacle->refusal == CAKE__REFUSED_FULL && route->limits == 0 &&
-               route->splitter == &cake__transfer_splitter) {
+    } else if (obstacle->refusal == CAKE__REFUSED_FULL && route->splitter == &cake__transfer_splitter) {
         cake__transfer_stream(route);
     } else if (obstacle->refusal == CAKE__REFUSED_VETOED && obstacle != &route->spare) {
         cake__coordinator_abort(route);
@@ -511,6 +544,12 @@ static cake__route_part_t *choose_decider(cake__routing_t *route)
 {
     cake__consistent_t *consistent = route->consistent;
     cake__route_part_t *highest = route->parts[route->count - 1];
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        if (route->is_bundle && part->shard == consistent->sharding.contended_shard &&
+            cake__now_ns(consistent->store->env) < consistent->sharding.contended_until_ns)
+            return part;
+    }
     if (route->is_ordered)
         return highest;
     for (size_t i = route->count; i-- > 0;) {
@@ -647,7 +686,7 @@ static void read_clock(cake__routing_t *route)
 static void send_parts(cake__routing_t *route)
 {
     const bool uses_locks = route->isolation == CAKE__WRITES ||
-                            (route->isolation == CAKE__READS && route->attempts >= READ_ATTEMPTS && !is_bundle(route));
+                            (route->isolation == CAKE__READS && route->attempts >= READ_ATTEMPTS && !route->is_bundle);
     spread_scripts(route);
     read_clock(route);
     if (route->err != 0 || route->trail.err != 0)
@@ -660,7 +699,7 @@ static void send_parts(cake__routing_t *route)
         begin_voting(route);
     else if (route->isolation != CAKE__READS || route->count < 2)
         run_parts(route);
-    else if (!is_bundle(route) || !awaits_leaders(route))
+    else if (!route->is_bundle || !awaits_leaders(route))
         start_reading(route);
     route->attempts++;
 }
@@ -673,6 +712,8 @@ static void begin_attempt(cake__routing_t *route)
     cake__route_clear_parts(route);
     cake__buf_clear(&route->trail);
     route->is_whole = false;
+    if (route->is_bundle)
+        cake__bundle_grow(route);
     cake__route_compute(route, divide_item, send_parts);
 }
 

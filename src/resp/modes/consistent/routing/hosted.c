@@ -30,6 +30,7 @@
 #define LONG_REPORT_BYTES (64u << 10)
 
 static void run_host(cake__routing_t *route, cake__shard_verb_t verb);
+static void begin_calls(cake__routing_t *route);
 
 static uint64_t now_ns(const cake__routing_t *route)
 {
@@ -147,34 +148,6 @@ static void restart(cake__routing_t *route)
     cake__coordinator_start(route);
 }
 
-/* Guessed calls may never happen, so they must not fail the unit. Returns whether it starts again without them. */
-static bool avoids_guesses(cake__routing_t *route, const cake__route_part_t *failed)
-{
-    cake__hosting_t *hosting = &route->hosting;
-    if (!failed->has_guesses)
-        return false;
-    note_obstacle(hosting, failed);
-    hosting->avoided = failed->shard;
-    hosting->awaits_leader = !cake__coordinator_reaches(route, failed->shard);
-    hosting->avoidances++;
-    hosting->guessing_round = 2 * hosting->rounds + PATIENT_ROUNDS;
-    restart(route);
-    return true;
-}
-
-/* After a shard has failed, the node stops sending it the commands that a script has issued on guessed replies. Each of
- * those commands then costs its own round trip. The node therefore sends them again after a number of rounds, or as
- * soon as a shard without a leader has elected one. */
-static void resume_guesses(cake__routing_t *route)
-{
-    cake__hosting_t *hosting = &route->hosting;
-    if (hosting->rounds != hosting->guessing_round &&
-        !(hosting->awaits_leader && cake__coordinator_reaches(route, hosting->avoided)))
-        return;
-    hosting->avoidances = 0;
-    hosting->awaits_leader = false;
-}
-
 static void answer_with_error(cake__routing_t *route, cake_slice_t error)
 {
     cake__coordinator_abort(route);
@@ -184,12 +157,17 @@ static void answer_with_error(cake__routing_t *route, cake_slice_t error)
     cake__route_answer(route, 0);
 }
 
+static bool is_overdue(const cake__routing_t *route)
+{
+    return now_ns(route) - route->start_ns >= route->consistent->groups->options.timeout_ms * CAKE_NS_PER_MS;
+}
+
 /* Returns false if the transaction has failed instead. */
 static bool has_time_left(cake__routing_t *route)
 {
     const uint64_t timeout_ms = route->consistent->groups->options.timeout_ms;
     const unsigned rounds = route->hosting.rounds;
-    if (is_bundle(route) && rounds >= BUNDLE_ROUNDS) {
+    if (route->is_bundle && rounds >= BUNDLE_ROUNDS) {
         cake__coordinator_fail(route, route->decider, CAKE_EBUSY);
         return false;
     }
@@ -200,7 +178,7 @@ static bool has_time_left(cake__routing_t *route)
                                           "such values as arguments\r\n"));
         return false;
     }
-    if (now_ns(route) - route->start_ns < timeout_ms * CAKE_NS_PER_MS)
+    if (!is_overdue(route))
         return true;
     const cake__shard_t *obstacle =
         route->hosting.has_obstacle ? cake__shards_find(route->consistent, route->hosting.obstacle) : NULL;
@@ -250,7 +228,7 @@ bool cake__routes_kill(const cake__consistent_t *consistent, bool kills_function
         cake__routing_t *route = CAKE_CONTAINER_OF(link, cake__routing_t, link);
         cake__hosting_t *hosting = &route->hosting;
         if (hosting->rounds - hosting->obstructed_rounds < LONG_ROUNDS || hosting->is_prepared || route->is_answered ||
-            is_bundle(route) || !runs_script(route, kills_functions))
+            route->is_bundle || !runs_script(route, kills_functions))
             continue;
         hosting->kill_error = error;
         has_killed = true;
@@ -265,15 +243,8 @@ static cake__reader_t read_calls(const cake__hosting_t *hosting)
     return cake__reader(hosting->report.calls.data, hosting->report.calls.len);
 }
 
-/* Returns whether to withhold a call that the script has made after a guessed reply. SWAPDB is always withheld, because
- * rejects_swap could otherwise fail the script for a command that it would not send after the true reply. */
-static bool is_avoided(const cake__hosting_t *hosting, const cake__remote_call_t *call, uint16_t owner)
-{
-    return call->kind == CAKE__REMOTE_SWAP || hosting->avoidances > 1 ||
-           (hosting->avoidances == 1 && (owner == hosting->avoided || cake__is_for_all_shards(call)));
-}
-
-/* Adds the parts, and records the owner of each call in the trail. The calls end before a guess that is avoided. */
+/* Adds the parts, and records the owner of each call in the trail. The calls end before a guess on a whole database,
+ * which would lock all shards. */
 static void find_owners(cake__routing_t *route)
 {
     cake__hosting_t *hosting = &route->hosting;
@@ -287,7 +258,7 @@ static void find_owners(cake__routing_t *route)
         const bool is_global = cake__is_for_all_shards(&call);
         const unsigned db = cake__swaps_origin(&swaps, call.db);
         const uint16_t owner = is_global ? CAKE__HOME : cake__route_owner(route, db, call.key);
-        if (len >= report->certain_len && is_avoided(hosting, &call, owner)) {
+        if (len >= report->certain_len && is_global) {
             report->calls.len = len;
             report->is_doubtful = true;
             break;
@@ -318,7 +289,7 @@ static void find_owners(cake__routing_t *route)
 static void add_call(cake__route_part_t *part, const cake__remote_call_t *call, bool is_guess)
 {
     cake__put_string(&part->body, call->bytes);
-    part->has_guesses |= is_guess;
+    part->certain_count += !is_guess;
     part->count++;
 }
 
@@ -392,6 +363,42 @@ static void send_transcript(cake__routing_t *route)
         run_host(route, route->hosting.is_prepared ? CAKE__VERB_DECIDE : CAKE__VERB_RUN);
 }
 
+/* Returns the position of the guess that may have caused the part's failure, or the number of its calls. A key for which
+ * the route already waits was needed by a certain call, and each retry turns that call into a guess again. */
+static size_t find_failed_guess(const cake__route_part_t *part)
+{
+    const cake__routing_t *route = part->route;
+    const uint64_t key_hash = part->verdict.key_hash;
+    const bool is_awaited = part->refusal == CAKE__REFUSED_LOCKED &&
+                            (key_hash != 0 ? key_hash == route->awaited_key : part->certain_count > 0);
+    const size_t position = part->failed_call != 0 ? part->failed_call - 1 : part->certain_count;
+    return is_awaited || part->refusal == CAKE__REFUSED_MOVED || position < part->certain_count ? part->count
+                                                                                                : position;
+}
+
+/* A guessed call may never happen, so it must neither fail nor delay the unit. Returns whether the round starts again
+ * with the calls before such a guess. */
+static bool drops_guess(cake__routing_t *route, const cake__route_part_t *failed)
+{
+    cake__hosting_t *hosting = &route->hosting;
+    cake__reader_t calls = read_calls(hosting), owners = cake__reader(route->trail.data, route->trail.len);
+    size_t earlier = find_failed_guess(failed), len = 0;
+    if (earlier >= failed->count || is_overdue(route))
+        return false;
+    for (cake__remote_call_t call; cake__remote_call_read(&calls, &call);) {
+        if ((cake__get_u16(&owners) == failed->shard || cake__is_for_all_shards(&call)) && earlier-- == 0)
+            break;
+        len = hosting->report.calls.len - cake__reader_left(&calls);
+    }
+    CAKE_ASSERT(len >= hosting->report.certain_len && len < hosting->report.calls.len);
+    hosting->report.calls.len = len;
+    hosting->report.is_doubtful = true;
+    note_obstacle(hosting, failed);
+    cake__coordinator_abort(route);
+    begin_calls(route);
+    return true;
+}
+
 static cake__route_part_t *find_veto(const cake__routing_t *route)
 {
     CAKE__PARTS_FOR_EACH(part, route)
@@ -409,7 +416,7 @@ static void end_calls(cake__routing_t *route)
     const cake__route_part_t *failed = obstacle != NULL && obstacle->err != 0 ? obstacle : veto;
     if (obstacle == NULL)
         route->hosting.locked_ns = 0;
-    if (failed != NULL && avoids_guesses(route, failed))
+    if ((failed != NULL || obstacle != NULL) && drops_guess(route, failed != NULL ? failed : obstacle))
         return;
     if (failed != NULL && failed->err != 0)
         cake__coordinator_fail(route, failed, failed->err);
@@ -427,6 +434,8 @@ static void end_calls(cake__routing_t *route)
 static bool is_worth_preparing(const cake__hosting_t *hosting)
 {
     const cake__host_report_t *report = &hosting->report;
+    if (hosting->needs_locks)
+        return true;
     if (report->is_doubtful || (!report->has_writes && hosting->conflicts < LOCKING_READS))
         return false;
     return report->has_matched || hosting->locks_shards || hosting->wasted_prepares < WASTED_PREPARES;
@@ -454,10 +463,14 @@ static void send_calls(cake__routing_t *route)
             ask_for_reservation(part);
         if (hosting->is_prepared && hosting->locks_shards)
             part->envelope.flags |= CAKE__LOCKS_ALL;
+        uint8_t certain_count[sizeof(uint32_t)];
+        cake__store_le(certain_count, part->certain_count, sizeof certain_count);
+        part->envelope.data = cake__slice(certain_count, sizeof certain_count);
         if (hosting->is_prepared)
-            cake__coordinator_vote(part, CAKE__VERB_PREPARE, cake__slice(NULL, 0));
+            cake__coordinator_vote(part, CAKE__VERB_PREPARE, part->envelope.data);
         else
             cake__part_send(part);
+        part->envelope.data = cake__slice(NULL, 0); /* A validation has no guesses. */
     }
 }
 
@@ -491,7 +504,7 @@ static bool moves_host(cake__routing_t *route)
     const cake__host_report_t *report = &hosting->report;
     const bool is_idle = report->local_uses == 0 && (report->has_writes || hosting->host == CAKE__HOME);
     const cake__route_part_t *busiest = route->decider;
-    if (route->changes_catalog || (hosting->rounds != PATIENT_ROUNDS && (hosting->has_moved || !is_idle)))
+    if (route->needs_home || (hosting->rounds != PATIENT_ROUNDS && (hosting->has_moved || !is_idle)))
         return false;
     CAKE__PARTS_FOR_EACH(part, route)
     busiest = part->count > busiest->count ? part : busiest;
@@ -527,8 +540,17 @@ static void start_calls(cake__routing_t *route)
         request_maps(route, &route->hosting.misplaced);
     else if (leaderless == NULL && !moves_host(route))
         send_calls(route);
-    else if (leaderless != NULL && !avoids_guesses(route, leaderless))
+    else if (leaderless != NULL && !drops_guess(route, leaderless))
         retry(route, leaderless);
+}
+
+static void begin_calls(cake__routing_t *route)
+{
+    route->hosting.misplaced.bytes.len = 0;
+    cake__route_clear_parts(route);
+    cake__buf_clear(&route->trail);
+    route->decider = cake__route_part(route, route->hosting.host);
+    cake__route_compute(route, divide_calls, start_calls);
 }
 
 /* ---- The host ---------------------------------------------------------------------------------------------------- */
@@ -545,8 +567,6 @@ static void take_report(cake__routing_t *route)
     hosting->reserved_ms = reservation_ms(now_ns(route) - hosting->round_ns);
     hosting->round_ns = now_ns(route);
     hosting->rounds++;
-    resume_guesses(route);
-    hosting->misplaced.bytes.len = 0;
     if (!cake__host_report_decode(cake__buf_slice(&hosting->bytes), &hosting->report)) {
         cake__coordinator_fail(route, host, CAKE_EPARSE);
         return;
@@ -555,6 +575,7 @@ static void take_report(cake__routing_t *route)
         hosting->longest_len = hosting->report.certain_len;
         hosting->advanced_rounds = hosting->rounds;
     }
+    hosting->needs_locks |= hosting->report.needs_locks;
     if (hosting->report.has_writes)
         note_reservation(hosting, host->shard);
     if (!has_time_left(route))
@@ -565,10 +586,7 @@ static void take_report(cake__routing_t *route)
     }
     route->clock_ms = hosting->report.clock_ms;
     route->is_timed = true;
-    cake__route_clear_parts(route);
-    cake__buf_clear(&route->trail);
-    route->decider = cake__route_part(route, hosting->host);
-    cake__route_compute(route, divide_calls, start_calls);
+    begin_calls(route);
 }
 
 static void end_validation(cake__routing_t *route)
@@ -656,7 +674,7 @@ static void run_host(cake__routing_t *route, cake__shard_verb_t verb)
     }
     route->step = end_run;
     host->item.suits_replica = false;
-    host->envelope.flags |= CAKE__HOSTS;
+    host->envelope.flags |= CAKE__HOSTS | CAKE__GRANTS_LOCKS;
     host->envelope.patience_ms = hosting->reserved_ms;
     if (must_reserve_reads(route))
         ask_for_reservation(host);
@@ -676,7 +694,7 @@ static void run_host(cake__routing_t *route, cake__shard_verb_t verb)
  * script starts again on another shard, because the home group has no leader. */
 static bool leaves_home(cake__routing_t *route)
 {
-    if (route->hosting.host != CAKE__HOME || route->changes_catalog ||
+    if (route->hosting.host != CAKE__HOME || route->needs_home ||
         !cake__consistent_is_sharded(route->consistent, route->item.db) ||
         cake__coordinator_find_leaderless(route) == NULL)
         return false;

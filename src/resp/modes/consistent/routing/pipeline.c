@@ -2,14 +2,12 @@
 #include "resp/modes/consistent/routing/pipeline.h"
 
 #include "resp/modes/consistent/routing/roaming.h"
-#include "resp/protocol/reply_reader.h"
 #include "store/frontend.h"
-
-#define BUNDLE_SHRINKING 4u /* After a bundle has given up, the next one has at most this fraction of its units. */
 
 /* ---- Replies ----------------------------------------------------------------------------------------------------- */
 
-static void keep_reply(cake__routing_t *route, cake__routed_unit_t *unit, cake_slice_t trace, cake_slice_t reply)
+void cake__pipeline_keep_reply(cake__routing_t *route, cake__routed_unit_t *unit, cake_slice_t trace,
+                               cake_slice_t reply)
 {
     unit->is_done = true;
     unit->kept_at = route->trail.len;
@@ -17,17 +15,17 @@ static void keep_reply(cake__routing_t *route, cake__routed_unit_t *unit, cake_s
     cake__put_string(&route->trail, reply);
 }
 
-static void keep_failure(cake__routing_t *route, cake__routed_unit_t *unit, int err, uint16_t shard)
+void cake__pipeline_keep_failure(cake__routing_t *route, cake__routed_unit_t *unit, int err, uint16_t shard)
 {
     const cake__failed_reply_t failure = {0, (uint8_t)-err, shard};
-    keep_reply(route, unit, cake__slice(NULL, 0), cake__slice(&failure, sizeof failure));
+    cake__pipeline_keep_reply(route, unit, cake__slice(NULL, 0), cake__slice(&failure, sizeof failure));
 }
 
 /* A reply goes into the result if all earlier ones have arrived, and otherwise waits in route->trail. */
 static void take_reply(cake__routing_t *route, cake__routed_unit_t *unit, cake_slice_t trace, cake_slice_t reply)
 {
     if (unit != &route->units[route->answered]) {
-        keep_reply(route, unit, trace, reply);
+        cake__pipeline_keep_reply(route, unit, trace, reply);
         return;
     }
     cake__put_string(&route->trace, trace);
@@ -89,7 +87,7 @@ static void fail_open_units(cake__routing_t *route, int err)
     const size_t earlier_count = route->answered;
     CAKE__OPEN_UNITS_FOR_EACH(unit, route, route->answered)
     {
-        keep_failure(route, unit, err, unit->shard);
+        cake__pipeline_keep_failure(route, unit, err, unit->shard);
     }
     collect_replies(route);
     answer_with_replies(route, earlier_count);
@@ -103,7 +101,7 @@ static void fail_unreachable_units(cake__routing_t *route)
     {
         uint16_t shard;
         if (cake__pipeline_find_unreachable(route, unit, &shard))
-            keep_failure(route, unit, CAKE_ENOTENOUGHNODES, shard);
+            cake__pipeline_keep_failure(route, unit, CAKE_ENOTENOUGHNODES, shard);
     }
     collect_replies(route);
 }
@@ -138,6 +136,8 @@ static void end_round(cake__routing_t *route)
     CAKE__PARTS_FOR_EACH(part, route)
     cake__part_reuse(part);
     route->step = cake__pipeline_step;
+    if (route->answered > earlier_count)
+        route->bundle_max = cake__min_u64(2 * route->bundle_max + 1, route->unit_count);
     if (route->answered > earlier_count || route->trail.err != 0)
         answer_with_replies(route, earlier_count);
     else if (!cake__route_wait(route, is_urgent))
@@ -161,57 +161,24 @@ static void adopt_uses(cake__routing_t *route, const cake__routing_t *child, cak
     }
 }
 
-/* The client's node counts a command outside of a transaction itself, so only the commands of its script are traced.
- * The child no longer needs its buffers. */
-static void keep_bundled_reply(cake__routing_t *child, cake__routed_unit_t *unit, cake__reader_t *traces,
-                               cake__reader_t *replies)
+cake__child_result_t cake__child_result_decode(int err, cake_slice_t bytes)
 {
-    cake__buf_t *trace = &child->trace, *reply = &child->reply;
-    cake__buf_clear(trace);
-    cake__buf_clear(reply);
-    if (unit->is_transaction)
-        cake__reply_array(&(cake__reply_t){reply, child->item.protocol}, unit->command_count);
-    for (uint32_t i = 0; i < unit->command_count; i++) {
-        const cake_slice_t nested = cake__get_string(traces, SIZE_MAX), own = cake__get_string(traces, SIZE_MAX);
-        const cake_slice_t bytes = cake__reply_take(replies);
-        cake__put_bytes(trace, nested.data, nested.len);
-        cake__put_bytes(trace, own.data, unit->is_transaction ? own.len : 0);
-        cake__put_bytes(reply, bytes.data, bytes.len);
-    }
-    if (reply->err != 0 || replies->err != 0)
-        keep_failure(child->parent, unit, CAKE_EUNCERTAIN, unit->shard);
-    else
-        keep_reply(child->parent, unit, trace->err == 0 ? cake__buf_slice(trace) : cake__slice(NULL, 0),
-                   cake__buf_slice(reply));
+    cake__item_result_t result = {.db = 0};
+    if (err == 0 && (!cake__item_result_decode(bytes, &result) || result.replies.len == 0))
+        err = CAKE_EUNCERTAIN;
+    cake__reader_t traces = cake__reader(result.traces.data, result.traces.len);
+    cake__reader_t replies = cake__reader(result.replies.data, result.replies.len);
+    const cake_slice_t trace = cake__get_string(&traces, SIZE_MAX), reply = cake__get_string(&replies, SIZE_MAX);
+    return (cake__child_result_t){err, result.uses, cake__reader(trace.data, trace.len),
+                                  cake__reader(reply.data, reply.len)};
 }
 
-/* One unit must not make the others fail, so the units of a bundle that has had no effects are sent again, with their
- * full time. If the bundle's transaction has failed, its reply is an error. */
-static void end_bundle(cake__routing_t *child, int err, cake_slice_t trace, cake_slice_t reply)
+void cake__pipeline_note_result(cake__routing_t *route, const cake__routing_t *child,
+                                const cake__child_result_t *result)
 {
-    cake__routing_t *route = child->parent;
-    const cake__unit_path_t path = route->units[child->first_unit].path;
-    cake__reader_t traces = cake__reader(trace.data, trace.len), replies = cake__reader(reply.data, reply.len);
-    size_t count = 0;
-    (void)cake__reply_take_number(&replies);
-    CAKE__OPEN_UNITS_FOR_EACH(unit, route, child->first_unit)
-    {
-        if (unit->path != path)
-            continue;
-        if (err == CAKE_EUNCERTAIN && path == CAKE__PATH_WRITES)
-            keep_failure(route, unit, err, child->failed_shard);
-        else if (err == 0 && !cake__reply_is_error(reply))
-            keep_bundled_reply(child, unit, &traces, &replies);
-        else
-            count++;
-    }
-    if (count == 0)
-        return;
-    const cake__shard_t *obstacle = cake__shards_find(route->consistent, child->failed_shard);
-    const bool is_hopeless =
-        err == CAKE_EBUSY ? child->is_chain && obstacle != NULL && !cake__shard_is_ready(obstacle) : err != 0;
-    route->bundle_max = is_hopeless ? 0 : cake__min_u64(route->bundle_max, count / BUNDLE_SHRINKING);
-    route->start_ns = cake__now_ns(route->consistent->store->env);
+    if (result->err == 0)
+        adopt_uses(route, child, result->uses);
+    route->has_timed_out |= is_timeout(route, result->err);
 }
 
 /* The unit has timed out on the shard, probably because of a lock. The units that have waited for its slots there would
@@ -220,37 +187,23 @@ static void fail_successors(cake__routing_t *route, const cake__routed_unit_t *f
 {
     CAKE__OPEN_UNITS_FOR_EACH(unit, route, failed - route->units)
     {
-        if (unit->path == CAKE__PATH_NONE && cake__pipeline_share_slot(route, failed, unit, shard))
-            keep_failure(route, unit, CAKE_ENOTENOUGHNODES, shard);
+        if (cake__pipeline_share_slot(route, failed, unit, shard))
+            cake__pipeline_keep_failure(route, unit, CAKE_ENOTENOUGHNODES, shard);
     }
 }
 
 static void on_child_result(int err, cake_slice_t bytes, void *arg)
 {
     cake__routing_t *child = arg, *route = child->parent;
-    cake__routed_unit_t *unit = &route->units[child->first_unit];
-    cake__item_result_t result = {.db = 0};
-    if (err == 0 && (!cake__item_result_decode(bytes, &result) || result.replies.len == 0))
-        err = CAKE_EUNCERTAIN;
-    cake__reader_t traces = cake__reader(result.traces.data, result.traces.len);
-    cake__reader_t replies = cake__reader(result.replies.data, result.replies.len);
-    const cake_slice_t trace = cake__get_string(&traces, SIZE_MAX), reply = cake__get_string(&replies, SIZE_MAX);
-    if (err == 0)
-        adopt_uses(route, child, result.uses);
-    const bool has_timed_out = is_timeout(route, err);
-    route->has_timed_out |= has_timed_out;
-    if ((child->limits & CAKE__BUNDLE) != 0) {
-        end_bundle(child, err, trace, reply);
-    } else if (err == CAKE_EBUSY && child->limits != 0) {
-        unit->is_large = true;
-        unit->may_bundle = false;
-    } else if (err != 0) {
-        keep_failure(route, unit, err, child->failed_shard);
-        if (has_timed_out)
-            fail_successors(route, unit, child->failed_shard);
-    } else {
-        keep_reply(route, unit, trace, reply);
-    }
+    cake__routed_unit_t *unit = &route->units[route->answered];
+    const cake__child_result_t result = cake__child_result_decode(err, bytes);
+    cake__pipeline_note_result(route, child, &result);
+    if (result.err == 0)
+        cake__pipeline_keep_reply(route, unit, cake__get_rest(&result.trace), cake__get_rest(&result.reply));
+    else
+        cake__pipeline_keep_failure(route, unit, result.err, child->failed_shard);
+    if (is_timeout(route, result.err))
+        fail_successors(route, unit, child->failed_shard);
     cake__route_release(child);
     cake__route_resume(route);
 }
@@ -264,7 +217,7 @@ static bool is_child_abandoned(void *arg, bool is_delayed)
 }
 
 /* Returns NULL if there is no memory, or if the node is stopping. */
-static cake__routing_t *new_child(cake__routing_t *route, const cake__routed_unit_t *first, const cake__item_t *item)
+static cake__routing_t *new_child(cake__routing_t *route, const cake__item_t *item)
 {
     cake__routing_t *child = cake__route_new(route->consistent, item);
     if (child == NULL)
@@ -272,57 +225,18 @@ static cake__routing_t *new_child(cake__routing_t *route, const cake__routed_uni
     child->caller = (cake__route_caller_t){on_child_result, is_child_abandoned, child,
                                            .awaits_commit = route->caller.awaits_commit};
     child->parent = route;
-    child->first_unit = (size_t)(first - route->units);
     route->pending++;
     return child;
 }
 
-/* Only the reply that the client receives next has no size limit, because later replies wait in memory. */
 static void send_alone(cake__routing_t *route, cake__routed_unit_t *unit)
 {
     const cake__item_t item = cake__pipeline_item_of(route, unit);
-    cake__routing_t *child = new_child(route, unit, &item);
-    if (child == NULL) {
-        keep_failure(route, unit, CAKE_ENOMEM, unit->shard);
-        return;
-    }
-    child->limits = unit == &route->units[route->answered] ? 0 : CAKE__SHORT_REPLY;
-    cake__route_launch(child, cake__coordinator_start);
-}
-
-/* The events of a write on one slot precede those of all later commands on that slot, also on other keys. A bundle
- * with such a write therefore replies only after its shards have applied it. */
-static void send_bundle(cake__routing_t *route, cake__routed_unit_t *first)
-{
-    cake__item_t item = cake__pipeline_item_of(route, first);
-    cake__buf_t body = {.alloc = route->consistent->alloc};
-    size_t units = 0, followers = 0;
-    bool awaits_commit = false;
-    item.type = CAKE__ITEM_TRANSACTION;
-    item.count = 0;
-    CAKE__OPEN_UNITS_FOR_EACH(unit, route, first - route->units)
-    {
-        if (unit->path != first->path)
-            continue;
-        cake__put_bytes(&body, unit->commands.data, unit->commands.len);
-        item.count += unit->command_count;
-        units++;
-        followers += unit->follows;
-        awaits_commit |= unit->writes && unit->slot_count == 1;
-    }
-    item.body = cake__buf_slice(&body);
-    cake__routing_t *child = units == 1 || body.err != 0 ? NULL : new_child(route, first, &item);
-    cake__buf_free(&body);
-    if (child != NULL) {
-        child->caller.awaits_commit |= awaits_commit;
-        child->limits = CAKE__BUNDLE | CAKE__SHORT_REPLY;
-        child->is_chain = followers > units / 2;
+    cake__routing_t *child = new_child(route, &item);
+    if (child == NULL)
+        cake__pipeline_keep_failure(route, unit, CAKE_ENOMEM, unit->shard);
+    else
         cake__route_launch(child, cake__coordinator_start);
-    } else if (units == 1) {
-        send_alone(route, first);
-    } else {
-        route->bundle_max = 0;
-    }
 }
 
 static void add_to_part(cake__routing_t *route, cake__routed_unit_t *unit)
@@ -352,7 +266,7 @@ static bool is_abandoned_if_delayed(void *arg, bool is_delayed)
 /* A child asks all shards for their latest effects, as a PING outside a pipeline does. */
 static void ask_all_shards(cake__routing_t *route)
 {
-    cake__routing_t *child = new_child(route, route->units, &(cake__item_t){CAKE__ITEM_SETTINGS});
+    cake__routing_t *child = new_child(route, &(cake__item_t){CAKE__ITEM_SETTINGS});
     if (child == NULL) {
         route->uses.err = CAKE_ENOMEM;
         return;
@@ -365,8 +279,8 @@ static void ask_all_shards(cake__routing_t *route)
 /* While replies wait, the parts keep the numbers of the effects that those replies have seen. */
 void cake__pipeline_step(cake__routing_t *route)
 {
-    unsigned sent_paths = 0;
-    CAKE_ASSERT(route->answered < route->unit_count && !route->units[route->answered].is_done);
+    cake__routed_unit_t *first = &route->units[route->answered];
+    CAKE_ASSERT(route->answered < route->unit_count && !first->is_done);
     if (route->trail.len == 0)
         cake__route_clear_parts(route);
     cake__pipeline_choose_paths(route);
@@ -387,12 +301,8 @@ void cake__pipeline_step(cake__routing_t *route)
     }
     if (route->caller.sees_all_shards && route->answered == 0)
         ask_all_shards(route);
-    CAKE__OPEN_UNITS_FOR_EACH(unit, route, route->answered)
-    {
-        if (unit->path == CAKE__PATH_ALONE)
-            send_alone(route, unit);
-        else if (unit->path > CAKE__PATH_PART && (sent_paths >> unit->path & 1) == 0)
-            send_bundle(route, unit);
-        sent_paths |= 1u << unit->path;
-    }
+    if (first->path == CAKE__PATH_ALONE)
+        send_alone(route, first);
+    else if (first->path == CAKE__PATH_BUNDLE)
+        cake__bundle_send(route);
 }

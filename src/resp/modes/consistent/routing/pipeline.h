@@ -1,20 +1,21 @@
 /* pipeline.h: the route of a pipeline, whose *units* are commands and whole transactions (item.h).
  *
  *   pipeline_units.c   reading the units, and choosing their paths      pipeline.c   the rounds and the replies
+ *   bundles.c          several units as one transaction
  *
- * Each round chooses a *path* for every unit that has not run. The units of one slot take the same path in their order,
- * or wait for a later round, so they keep their order even while the slot moves.
+ * Each round gives the next units a *path*, and the other units wait for a later round. The units thereby take effect in
+ * their order, even while slots move. In this example, the keys a and b are on different shards:
  *
- *      SET a  GET b  MSET c d  INCR c  MGET e f  MGET f g  RENAME h i  GET h
- *      └── parts ─┘  └─── writes ───┘  └───── reads ────┘  └─ alone ┘  held
+ *      SET a  GET a  RENAME a b  SET a  GET b  MSET a b  PUBLISH
+ *      └── part ──┘  └─ alone ┘  └─────────── bundle ──────────┘
  *
- * A unit on one shard travels in that shard's part. The shard runs a prefix of its part, and the rest joins the next
- * round. A unit on several shards needs a *child*, which is a route of its own (coordinator.c). A *bundle* is a child
- * that runs several units as one transaction, so they share one two-phase commit, and may share keys. A bundle that
- * meets an obstacle has no effects, and the next round tries a smaller one.
+ * Units on one shard travel in that shard's part. The shard runs a prefix of its part, and the rest joins the next
+ * round. Other units need a *child*, which is a route of its own (coordinator.c). A *bundle* is a child that runs
+ * several units as one transaction, so they share one two-phase commit. A bundle that meets an obstacle has no effects,
+ * and the next round tries a smaller one.
  *
- * A unit that may roam (roaming.h) can share a key with any other unit. It therefore joins a bundle with all earlier
- * units, or else waits for them, and the units after it join that bundle too, or wait.
+ * If an item needs only the *order per slot*, a round has a part for each shard. That round ends before a unit that
+ * uses several shards, or that may roam (roaming.h).
  *
  * The pipeline ends before a command that blocks, or that uses more than its slots of one database. Such a command
  * thereby waits for the earlier ones. */
@@ -26,8 +27,7 @@
 typedef enum cake__unit_path {
     CAKE__PATH_NONE, /* The unit waits for a later round. */
     CAKE__PATH_PART,
-    CAKE__PATH_WRITES, /* This bundle has the writes on several shards, and the other units of their slots. */
-    CAKE__PATH_READS,  /* This bundle takes no locks. */
+    CAKE__PATH_BUNDLE,
     CAKE__PATH_ALONE,
 } cake__unit_path_t;
 
@@ -40,14 +40,13 @@ typedef struct cake__routed_unit {
     uint16_t first_slot;
     bool is_transaction;
     bool writes;
+    bool publishes;
     bool may_bundle;     /* The unit has the same outcome within a larger transaction as on its own. */
-    bool is_large;       /* The reply has exceeded CAKE__SHORT_REPLY_MAX. */
     uint64_t roaming_id; /* The unit may roam if the script with this ID may. */
 
-    uint16_t shard; /* In the current round, this shard owns the first slot. */
-    bool is_spread; /* Another shard owns one of the further slots. */
+    uint16_t shard;   /* In the current round, this shard owns the first slot. */
+    bool needs_child; /* Another shard owns one of the further slots, or the unit may roam. */
     cake__unit_path_t path;
-    bool follows; /* An earlier unit of the round has one of the slots. */
     cake__route_part_t *part;
 
     bool is_done;
@@ -60,6 +59,16 @@ typedef struct cake__routed_unit {
          (unit)++)                                                                                                     \
         if (!(unit)->is_done)
 
+/* A child has this result for the first reply of its item. */
+typedef struct cake__child_result {
+    int err;
+    cake_slice_t uses;
+    cake__reader_t trace, reply;
+} cake__child_result_t;
+
+/* pipeline_units.c */
+/* Returns the owner of one of the unit's slots. */
+uint16_t cake__pipeline_owner(const cake__routing_t *route, const cake__routed_unit_t *unit, size_t index);
 /* Sets the shard and the path of each unit that is not done. The first such unit never has to wait. */
 void cake__pipeline_choose_paths(cake__routing_t *route);
 /* Returns true and sets *shard if the unit needs a shard whose leader this node cannot reach. */
@@ -69,5 +78,17 @@ bool cake__pipeline_share_slot(const cake__routing_t *route, const cake__routed_
                                uint16_t shard);
 /* Returns the route's item with this unit as its only command, or as its transaction. */
 cake__item_t cake__pipeline_item_of(const cake__routing_t *route, const cake__routed_unit_t *unit);
+
+/* pipeline.c */
+void cake__pipeline_keep_reply(cake__routing_t *route, cake__routed_unit_t *unit, cake_slice_t trace,
+                               cake_slice_t reply);
+void cake__pipeline_keep_failure(cake__routing_t *route, cake__routed_unit_t *unit, int err, uint16_t shard);
+cake__child_result_t cake__child_result_decode(int err, cake_slice_t bytes);
+/* Notes the effects that the child has seen, or its timeout. */
+void cake__pipeline_note_result(cake__routing_t *route, const cake__routing_t *child,
+                                const cake__child_result_t *result);
+
+/* bundles.c. Sends the units that have the path CAKE__PATH_BUNDLE. */
+void cake__bundle_send(cake__routing_t *route);
 
 #endif

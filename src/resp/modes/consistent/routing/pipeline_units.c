@@ -4,8 +4,8 @@
 #include "resp/modes/consistent/routing/roaming.h"
 #include "store/frontend.h"
 
-#define KEPT_MAX       (4u << 20) /* Above this size of early replies, only the path of the next reply gets units. */
-#define CHILDREN_MAX   128u       /* This limit and CAKE__SHORT_REPLY_MAX bound the memory of a round. */
+#define KEPT_MAX       (4u << 20) /* Above this size of early replies, only the shard of the next reply gets units. */
+#define CHEAP_ROUNDS   2u         /* This many rounds with one part each cost less than a two-phase commit. */
 #define COMPARED_SLOTS 16u        /* A comparison of two units covers only this many slots of the first one. */
 
 /* ---- Reading ----------------------------------------------------------------------------------------------------- */
@@ -52,7 +52,7 @@ static bool add_slots(cake__routing_t *route, cake__routed_unit_t *unit, const c
     return last != CAKE__NO_SLOT;
 }
 
-/* A message within a bundle would move to another shard, and lose its order among the messages of its slot. */
+/* The home group publishes the messages of a bundle, but a transaction publishes on the shard of its keys. */
 static reach_t add_command(cake__routing_t *route, cake__routed_unit_t *unit, const cake__command_t *command)
 {
     const cake__resp_request_t *request = &route->request;
@@ -67,8 +67,9 @@ static reach_t add_command(cake__routing_t *route, cake__routed_unit_t *unit, co
     if (unit->slot_count == 0 && has_keys) /* No slot would order the unit after its script has become known. */
         unit->roaming_id = CAKE__ALWAYS_ROAMS;
     unit->writes |= !cake__has_no_effects(command);
-    unit->may_bundle &=
-        (has_keys || (command->flags & CMD_PRIVATE) != 0) && (command->flags & (CMD_NO_MULTI | CMD_NO_QUEUE)) == 0;
+    unit->publishes = command->role == ROLE_PUBLISH && !has_keys && !unit->is_transaction;
+    unit->may_bundle &= (has_keys || unit->publishes || (command->flags & CMD_PRIVATE) != 0) &&
+                        (command->flags & (CMD_NO_MULTI | CMD_NO_QUEUE)) == 0;
     cake__route_spread_script(route, command);
     if (has_keys || !cake__needs_data(command))
         return has_keys ? REACHES_SLOTS : REACHES_NOTHING;
@@ -143,8 +144,12 @@ bool cake__pipeline_start(cake__routing_t *route)
         (route->units = cake__calloc(route->consistent->alloc, item->count, sizeof *route->units)) != NULL) {
         const size_t count = read_units(route);
         route->unit_count = count < 2 ? 0 : count;
-        /* The trace of a bundle would be too short for a monitor, and a conversion checks each command's memory. */
-        route->bundle_max = item->is_monitored || (item->author & CAKE__CONVERSION_BIT) != 0 ? 0 : count;
+        /* The trace of a bundle would be too short for a monitor, and a conversion checks each command's memory. An
+         * older leader would ignore the limits of a bundle. */
+        route->has_bundles = !item->is_monitored && (item->author & CAKE__CONVERSION_BIT) == 0 &&
+                             cake__store_understands(route->consistent->store, CAKE__FEATURE_PIPELINES);
+        route->shares_bundles = true;
+        route->bundle_max = count;
     }
     if (route->unit_count == 0 && item->has_transactions) {
         cake__routed_unit_t first;
@@ -156,19 +161,6 @@ bool cake__pipeline_start(cake__routing_t *route)
 
 /* ---- Choosing the paths ------------------------------------------------------------------------------------------ */
 
-/* A slot has the bit 1 << path for each path of its earlier units in this round, and these two marks. */
-#define SLOT_IS_SPREAD  (1u << 6) /* A unit that may be bundled uses this slot and another shard. */
-#define SLOT_IS_WRITTEN (1u << 7)
-#define SLOT_PATHS      (SLOT_IS_SPREAD - 1)
-
-typedef struct {
-    cake__routing_t *route;
-    bool may_overlap;   /* Children may run ahead of the next reply. */
-    bool is_home_ahead; /* All earlier units are in the part of the home group. */
-    size_t counts[CAKE__PATH_ALONE + 1];
-    uint8_t *slots; /* The array is NULL if no unit is spread, because each slot then has only one possible path. */
-} round_t;
-
 static unsigned slot_at(const cake__routing_t *route, const cake__routed_unit_t *unit, size_t index)
 {
     return index == 0 ? unit->first_slot
@@ -176,13 +168,7 @@ static unsigned slot_at(const cake__routing_t *route, const cake__routed_unit_t 
                                                 sizeof(uint16_t));
 }
 
-static void mark_slots(const round_t *round, const cake__routed_unit_t *unit, unsigned bits)
-{
-    for (size_t i = 0; round->slots != NULL && i < unit->slot_count; i++)
-        round->slots[slot_at(round->route, unit, i)] |= (uint8_t)bits;
-}
-
-static uint16_t owner_at(const cake__routing_t *route, const cake__routed_unit_t *unit, size_t index)
+uint16_t cake__pipeline_owner(const cake__routing_t *route, const cake__routed_unit_t *unit, size_t index)
 {
     return cake__bucket_owner(&route->consistent->sharding.maps, route->item.db,
                               slot_at(route, unit, index) / CAKE__SLOTS_PER_BUCKET);
@@ -192,7 +178,7 @@ static uint16_t owner_at(const cake__routing_t *route, const cake__routed_unit_t
 bool cake__pipeline_find_unreachable(const cake__routing_t *route, const cake__routed_unit_t *unit, uint16_t *shard)
 {
     for (size_t i = 0; i < cake__max_u64(unit->slot_count, 1); i++) {
-        *shard = unit->slot_count == 0 ? CAKE__HOME : owner_at(route, unit, i);
+        *shard = unit->slot_count == 0 ? CAKE__HOME : cake__pipeline_owner(route, unit, i);
         const cake__shard_t *owner = cake__shards_find(route->consistent, *shard);
         if (owner != NULL && !cake__shard_is_ready(owner))
             return true;
@@ -205,7 +191,7 @@ bool cake__pipeline_share_slot(const cake__routing_t *route, const cake__routed_
 {
     for (size_t i = 0; i < cake__min_u64(a->slot_count, COMPARED_SLOTS); i++) {
         for (size_t j = 0; j < b->slot_count; j++) {
-            if (slot_at(route, a, i) == slot_at(route, b, j) && owner_at(route, a, i) == shard)
+            if (slot_at(route, a, i) == slot_at(route, b, j) && cake__pipeline_owner(route, a, i) == shard)
                 return true;
         }
     }
@@ -214,117 +200,79 @@ bool cake__pipeline_share_slot(const cake__routing_t *route, const cake__routed_
 
 static void find_shards(const cake__routing_t *route, cake__routed_unit_t *unit)
 {
-    unit->shard = CAKE__HOME;
-    unit->is_spread = false;
-    for (size_t i = 0; i < unit->slot_count && !unit->is_spread; i++) {
-        const uint16_t owner = owner_at(route, unit, i);
-        unit->shard = i == 0 ? owner : unit->shard;
-        unit->is_spread = owner != unit->shard;
-    }
+    unit->shard = unit->slot_count == 0 ? CAKE__HOME : cake__pipeline_owner(route, unit, 0);
+    unit->needs_child = cake__may_roam(route, unit->roaming_id);
+    for (size_t i = 1; i < unit->slot_count && !unit->needs_child; i++)
+        unit->needs_child = cake__pipeline_owner(route, unit, i) != unit->shard;
 }
 
-/* A read joins the writes only for the sake of its order, because it would lock keys that others may read often. */
-static cake__unit_path_t choose_bundle(const cake__routed_unit_t *unit, unsigned bits, bool meets_spread_write)
+/* Without shared locks, the bundles of all clients that read one key would run one after the other. */
+static bool needs_only_slot_order(const cake__routing_t *route)
 {
-    if (!unit->may_bundle)
-        return CAKE__PATH_NONE;
-    if (meets_spread_write || (bits >> CAKE__PATH_WRITES & 1) != 0)
-        return CAKE__PATH_WRITES;
-    return !unit->writes && (bits & (SLOT_IS_SPREAD | 1u << CAKE__PATH_READS)) != 0 ? CAKE__PATH_READS
-                                                                                    : CAKE__PATH_NONE;
+    const cake__item_t *item = &route->item;
+    return item->has_slot_order || item->has_one_db || (item->author & CAKE__CONVERSION_BIT) != 0 ||
+           (item->suits_replica && item->staleness.max_ms != 0) ||
+           !cake__store_may_ask(route->consistent->store, CAKE__FEATURE_SHARED_LOCKS);
 }
 
 /* A message often announces the writes before it, and waits for them. The units after a message need not wait. */
-static cake__unit_path_t choose_path(const round_t *round, cake__routed_unit_t *unit)
+static void choose_parts_per_slot(cake__routing_t *route)
 {
-    const cake__routing_t *route = round->route;
-    const cake__routed_unit_t *first = &route->units[route->answered];
-    unsigned bits = 0;
-    bool meets_spread_write = false;
-    if (unit->slot_count == 0)
-        return round->is_home_ahead ? CAKE__PATH_PART : CAKE__PATH_NONE;
-    for (size_t i = 0; round->slots != NULL && i < unit->slot_count; i++) {
-        const unsigned slot = round->slots[slot_at(route, unit, i)];
-        meets_spread_write |= (slot & ~SLOT_PATHS) == (SLOT_IS_SPREAD | SLOT_IS_WRITTEN);
-        bits |= slot;
+    const uint16_t first_shard = route->units[route->answered].shard;
+    bool is_home_ahead = true; /* All earlier units are in the part of the home group. */
+    CAKE__OPEN_UNITS_FOR_EACH(unit, route, route->answered)
+    {
+        if (unit->needs_child)
+            return;
+        if (unit->slot_count == 0 ? is_home_ahead : route->trail.len <= KEPT_MAX || unit->shard == first_shard)
+            unit->path = CAKE__PATH_PART;
+        is_home_ahead &= unit->path == CAKE__PATH_PART && unit->shard == CAKE__HOME;
     }
-    unit->follows = (bits & SLOT_PATHS) != 0;
-    cake__unit_path_t path = choose_bundle(unit, bits, meets_spread_write);
-    if (path == CAKE__PATH_NONE || !round->may_overlap || round->counts[path] >= route->bundle_max)
-        path = unit->is_spread ? CAKE__PATH_ALONE : CAKE__PATH_PART;
-    if ((bits & SLOT_PATHS & ~(path == CAKE__PATH_ALONE ? 0 : 1u << path)) != 0)
-        return CAKE__PATH_NONE;
-    const bool has_room = path == CAKE__PATH_ALONE
-                              ? round->may_overlap && !unit->is_large && round->counts[path] < CHILDREN_MAX
-                              : route->trail.len <= KEPT_MAX || unit->shard == first->shard;
-    return has_room || unit == first ? path : CAKE__PATH_NONE;
 }
 
-static cake__routed_unit_t *find_roaming_unit(const cake__routing_t *route)
+static void choose_part_in_order(cake__routing_t *route)
 {
     CAKE__OPEN_UNITS_FOR_EACH(unit, route, route->answered)
     {
-        if (cake__may_roam(route, unit->roaming_id))
-            return unit;
+        if (unit->needs_child || unit->shard != route->units[route->answered].shard)
+            return;
+        unit->path = CAKE__PATH_PART;
     }
-    return NULL;
 }
 
-/* Returns whether the first units form a bundle that includes the roaming one. The later units then have no path. */
-static bool bundle_in_order(cake__routing_t *route, const cake__routed_unit_t *roaming)
+/* Returns false, and gives no unit a path, if the next units are better off without a bundle. */
+static bool choose_bundle(cake__routing_t *route)
 {
     const cake__routed_unit_t *last = NULL;
-    size_t count = 0;
+    size_t count = 0, rounds = 0;
     CAKE__OPEN_UNITS_FOR_EACH(unit, route, route->answered)
     {
-        if (!unit->may_bundle || count == route->bundle_max || route->trail.len > KEPT_MAX)
+        if (!route->has_bundles || !unit->may_bundle || count == route->bundle_max)
             break;
+        rounds += unit->needs_child ? CHEAP_ROUNDS + 1 : last == NULL || last->shard != unit->shard;
         last = unit;
         count++;
     }
-    if (count < 2 || last < roaming)
+    if (count < 2 || rounds <= CHEAP_ROUNDS)
         return false;
-    CAKE__OPEN_UNITS_FOR_EACH(unit, route, route->answered)
-    {
-        unit->path = unit <= last ? CAKE__PATH_WRITES : CAKE__PATH_NONE;
-        unit->follows = true;
-    }
+    for (cake__routed_unit_t *unit = &route->units[route->answered]; unit <= last; unit++)
+        unit->path = CAKE__PATH_BUNDLE;
     return true;
 }
 
-/* An older leader would ignore the limits of the children. */
 void cake__pipeline_choose_paths(cake__routing_t *route)
 {
-    uint8_t slots[CAKE__SLOTS];
-    round_t round = {route, .is_home_ahead = true};
+    cake__routed_unit_t *first = &route->units[route->answered];
     CAKE__OPEN_UNITS_FOR_EACH(unit, route, route->answered)
     {
         find_shards(route, unit);
-        round.slots = unit->is_spread ? slots : round.slots;
+        unit->path = CAKE__PATH_NONE;
     }
-    const cake__routed_unit_t *roaming = find_roaming_unit(route);
-    if (roaming != NULL && bundle_in_order(route, roaming))
-        return;
-    if (round.slots != NULL) {
-        memset(slots, 0, sizeof slots);
-        round.may_overlap =
-            route->trail.len <= KEPT_MAX && cake__store_understands(route->consistent->store, CAKE__FEATURE_PIPELINES);
-        CAKE__OPEN_UNITS_FOR_EACH(unit, route, route->answered)
-        {
-            mark_slots(&round, unit,
-                       (unit->is_spread && unit->may_bundle ? SLOT_IS_SPREAD : 0) |
-                           (unit->writes ? SLOT_IS_WRITTEN : 0));
-        }
-    }
-    CAKE__OPEN_UNITS_FOR_EACH(unit, route, route->answered)
-    {
-        if (roaming == NULL || unit < roaming)
-            unit->path = choose_path(&round, unit);
-        else
-            unit->path = unit == &route->units[route->answered] ? CAKE__PATH_ALONE : CAKE__PATH_NONE;
-        round.counts[unit->path]++;
-        round.is_home_ahead &= unit->path == CAKE__PATH_PART && unit->shard == CAKE__HOME;
-        mark_slots(&round, unit, 1u << unit->path);
-    }
-    CAKE_ASSERT(route->units[route->answered].path != CAKE__PATH_NONE);
+    if (!first->needs_child && needs_only_slot_order(route))
+        choose_parts_per_slot(route);
+    else if (!choose_bundle(route))
+        choose_part_in_order(route);
+    if (first->path == CAKE__PATH_NONE)
+        first->path = CAKE__PATH_ALONE;
+    CAKE_ASSERT(first->path != CAKE__PATH_ALONE || first->needs_child);
 }

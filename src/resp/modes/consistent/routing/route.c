@@ -407,6 +407,9 @@ static void on_item_verdict(int err, const cake__shard_verdict_t *verdict, void 
         cake__roaming_note(part->route, verdict->script_id, true);
     if (err == 0 && verdict->refusal == CAKE__ACCEPTED && verdict->script_id != 0)
         cake__route_sample_buckets(part->route, verdict->data);
+    if (err == 0 && part->item.type == CAKE__ITEM_CALLS && verdict->refusal != CAKE__REFUSED_MOVED &&
+        verdict->data.len == sizeof(uint32_t))
+        part->failed_call = (uint32_t)cake__load_le(verdict->data.data, sizeof(uint32_t)) + 1;
     if (err == 0 && verdict->refusal == CAKE__REFUSED_REMOTE) {
         cake__buf_clear(&part->bytes);
         cake__put_bytes(&part->bytes, verdict->data.data, verdict->data.len);
@@ -456,7 +459,8 @@ void cake__part_send(cake__route_part_t *part)
     cake__routing_t *route = part->route;
     cake_env_t *env = route->consistent->store->env;
     part->result = (cake__item_result_t){.db = part->item.db};
-    part->envelope.flags |= route->limits | (route->knows_hosts ? CAKE__KNOWS_HOSTS : 0);
+    part->envelope.flags |=
+        (route->is_bundle ? CAKE__BUNDLE | CAKE__SHORT_REPLY : 0) | (route->knows_hosts ? CAKE__KNOWS_HOSTS : 0);
     /* A read on several shards needs the versions of their leaders, and a route that waits needs its reservation. */
     part->item.suits_replica &=
         part->envelope.verb == CAKE__VERB_RUN && route->waits == 0 && (route->unit_count > 0 || route->count == 1);
@@ -519,6 +523,20 @@ cake__routing_t *cake__route_new(cake__consistent_t *consistent, const cake__ite
     return NULL;
 }
 
+/* The body is the end of the encoded item. */
+bool cake__route_append(cake__routing_t *route, const cake__item_t *item)
+{
+    const size_t len = route->bytes.len;
+    const uint64_t count = route->item.count + item->count;
+    cake__put_bytes(&route->bytes, item->body.data, item->body.len);
+    if (!cake__buf_keep(&route->bytes, len))
+        return false;
+    (void)cake__item_decode(cake__buf_slice(&route->bytes), &route->item);
+    route->item.count = count;
+    route->spare.item = route->item;
+    return true;
+}
+
 void cake__route_launch(cake__routing_t *route, void (*step)(cake__routing_t *route))
 {
     route->step = step;
@@ -534,6 +552,7 @@ int cake__route_start(cake__consistent_t *consistent, const cake__item_t *item, 
         return consistent->sharding.is_stopped ? CAKE_ECLOSED : CAKE_ENOMEM;
     route->caller = *caller;
     route->item.suits_replica = item->suits_replica;
+    route->item.has_slot_order = item->has_slot_order;
     route->item.staleness = item->staleness;
     const bool is_pipeline = cake__pipeline_start(route);
     cake__route_sample(route);

@@ -30,7 +30,8 @@ typedef struct cake__route_part {
 
     /* Dividing and merging use these members as they like. */
     size_t count;
-    bool has_guesses;
+    uint32_t certain_count; /* The calls after this many are guesses (transcript.h). */
+    uint32_t failed_call;   /* The owner has stopped at the call with this number, counted from 1, unless it is 0. */
     cake__reader_t replies, values, traces;
 } cake__route_part_t;
 
@@ -71,11 +72,8 @@ typedef struct cake__hosting {
     unsigned advanced_rounds; /* This round has had the most certain calls since then, which had longest_len bytes. */
     uint64_t longest_len;
     unsigned wasted_prepares;
-    unsigned conflicts;      /* So many validations have failed. */
-    unsigned avoidances;     /* After one, the shard `avoided` gets no guessed calls. After two, no shard does. */
-    unsigned guessing_round; /* In this round, the avoidances end. Each pause is longer, so the unit makes progress. */
-    uint16_t avoided;
-    bool awaits_leader;     /* The shard `avoided` had no leader, so the avoidances end as soon as it has one. */
+    unsigned conflicts;     /* So many validations have failed. */
+    bool needs_locks;       /* A run has failed on probed results, so all further rounds prepare. */
     const char *kill_error; /* SCRIPT KILL or FUNCTION KILL has aborted the unit, unless the pointer is NULL. */
 } cake__hosting_t;
 
@@ -151,20 +149,24 @@ struct cake__routing {
     size_t unit_count;
     size_t answered; /* So many units have their replies, of which the latest result has latest_count. */
     size_t latest_count;
-    size_t bundle_max;  /* A bundle has at most this many units. */
+    bool has_bundles;
+    bool shares_bundles;
+    size_t bundle_max;  /* The next bundle has at most this many units. */
     bool has_timed_out; /* A part or a child of the current round has timed out. */
     cake__buf_t slots;  /* The units list their further slots here, as u16. */
     cake__buf_t uses;
     cake__routing_t *parent; /* The route is a child of this pipeline, unless the pointer is NULL. */
-    size_t first_unit;       /* The child runs this unit of its parent, and the later units of its bundle. */
-    unsigned limits;         /* The child's envelopes have these flags. It fails with CAKE_EBUSY at those limits. */
-    bool is_chain;           /* Most units of the child's bundle follow another one on the same slot. */
+    bool is_bundle; /* The child fails with CAKE_EBUSY if a shard refuses it as full, or if its reads keep changing. */
+    cake__routing_t *next_member; /* This pipeline has the next units of the same bundle (bundles.c). */
+    uint64_t shard_set;           /* Pipelines whose shards have this hash may share the bundle, unless it is 0. */
+    cake__list_t open_link;
 
     /* coordinator.c */
     const cake__splitter_t *splitter;
     cake__route_isolation_t isolation;
     bool is_whole;   /* The only part has the unchanged item, so its result needs no merging. */
     bool is_ordered; /* The parts prepare one after the other. */
+    bool needs_home; /* The home group has to be the decider or the host. */
     bool changes_catalog;
     bool changes_functions;
     bool lacks_functions; /* A shard may not have the changed functions yet. */
@@ -185,9 +187,9 @@ struct cake__routing {
     cake__value_stream_t stream;
 };
 
-static inline bool is_bundle(const cake__routing_t *route)
+static inline bool cake__is_shared_bundle(const cake__routing_t *route)
 {
-    return (route->limits & CAKE__BUNDLE) != 0;
+    return route->is_bundle && route->parent->next_member != NULL;
 }
 
 #define CAKE__PARTS_FOR_EACH(part, route)                                                                              \
@@ -198,6 +200,8 @@ static inline bool is_bundle(const cake__routing_t *route)
 /* route.c */
 /* Returns NULL if there is no memory. */
 cake__routing_t *cake__route_new(cake__consistent_t *consistent, const cake__item_t *item);
+/* Appends the commands of the item to those of a route without parts. Returns false if there is no memory. */
+bool cake__route_append(cake__routing_t *route, const cake__item_t *item);
 /* Takes the route's first step. */
 void cake__route_launch(cake__routing_t *route, void (*step)(cake__routing_t *route));
 /* Calls `compute`, and then takes the step. If a client's item and its results are large, `compute` runs on a worker.
@@ -242,6 +246,9 @@ void cake__route_spread_script(cake__routing_t *route, const cake__command_t *co
 
 /* pipeline.c. Sends the units that have not run yet, if the caller has taken all replies. */
 void cake__pipeline_step(cake__routing_t *route);
+
+/* bundles.c. Adds the units of waiting pipelines to a bundle without parts. */
+void cake__bundle_grow(cake__routing_t *bundle);
 
 /* coordinator.c */
 void cake__coordinator_start(cake__routing_t *route);

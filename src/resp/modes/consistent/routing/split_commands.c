@@ -129,6 +129,7 @@ static bool choose_destinations(cake__routing_t *route, const cake__route_part_t
     cake__buf_clear(&route->hosting.scripts);
     route->isolation = CAKE__READS;
     route->changes_catalog = route->item.settings.len > 0;
+    route->needs_home = false;
     for (size_t at = 0, end = 0; cake__route_read(route, &end, &command); at = end) {
         is_divisible &= choose_destination(route, command, &db);
         if (command == NULL || (command->flags & CMD_ON_LOOP) != 0)
@@ -138,6 +139,7 @@ static bool choose_destinations(cake__routing_t *route, const cake__route_part_t
         if (cake__runs_scripts(command))
             cake__put_u64(&route->scripts, at);
         route->changes_catalog |= changes_catalog(route, command);
+        route->needs_home |= route->is_bundle && command->role == ROLE_PUBLISH && !cake__has_keys(command);
         route->changes_functions |= command->role == ROLE_FUNCTION && changes_catalog(route, command);
         if (!cake__has_no_effects(command))
             route->isolation = CAKE__WRITES;
@@ -149,7 +151,8 @@ static bool choose_destinations(cake__routing_t *route, const cake__route_part_t
         cake__key_read_encode(&watch, &cake__route_part(route, cake__route_owner(route, watch.db, watch.key))->watches);
     if (route->item.settings.len > 0)
         route->isolation = CAKE__WRITES;
-    if (route->changes_catalog) /* A shard that only prepares discards its changes of the catalog. */
+    route->needs_home |= route->changes_catalog; /* A shard that only prepares discards its changes of the catalog. */
+    if (route->needs_home)
         route->decider = cake__route_part(route, CAKE__HOME);
     else if (route->count == 0)
         (void)cake__route_part(route, CAKE__HOME);
@@ -159,14 +162,14 @@ static bool choose_destinations(cake__routing_t *route, const cake__route_part_t
 static void choose_host(cake__routing_t *route, const cake__route_part_t *favorite)
 {
     cake__hosting_t *hosting = &route->hosting;
-    if (route->changes_catalog)
+    if (route->needs_home)
         hosting->host = CAKE__HOME;
     else if (!hosting->has_moved)
         hosting->host = favorite == NULL ? CAKE__HOME : favorite->shard;
     cake__route_clear_parts(route);
     route->decider = cake__route_part(route, hosting->host);
     route->isolation = CAKE__HOSTED;
-    route->is_whole = !is_bundle(route);
+    route->is_whole = !route->is_bundle;
 }
 
 /* ---- Dividing ---------------------------------------------------------------------------------------------------- */
@@ -216,7 +219,7 @@ static void divide_commands(cake__routing_t *route)
         choose_host(route, favorite);
         return;
     }
-    route->is_whole = route->count == 1 && !is_bundle(route);
+    route->is_whole = route->count == 1 && !route->is_bundle;
     if (route->is_whole || route->err != 0 || route->trail.err != 0)
         return;
     CAKE__PARTS_FOR_EACH(part, route)
@@ -295,7 +298,7 @@ static const cake__route_part_t *open_replies(cake__routing_t *route)
         (void)cake__reply_take_number(&part->replies);
         const cake_slice_t trace = cake__get_string(&traces, SIZE_MAX);
         part->traces = cake__reader(trace.data, trace.len);
-        if (!is_bundle(route))
+        if (!route->is_bundle)
             cake__put_bytes(&route->trace, trace.data, trace.len);
     }
     return NULL;
@@ -363,7 +366,7 @@ static void merge_commands(cake__routing_t *route, const cake__route_part_t *vet
             cake__put_u64(&route->gaps, route->reply.len);
             cake__put_u64(&route->gaps, at);
         }
-        if (is_bundle(route))
+        if (route->is_bundle)
             merge_bundled_trace(route, command, receiver);
     }
 }
