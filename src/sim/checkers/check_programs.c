@@ -190,7 +190,8 @@ static bool complete_order(search_t *search, unsigned done, unsigned unknowns_le
     return false;
 }
 
-/* With the order per slot, only the programs that share a key keep their order. A script with hidden keys may share any key. */
+/* With the order per slot, only the programs that share a key keep their order. A script with hidden keys may share
+ * any key. */
 static bool precedes(const cake__consistent_run_t *run, const cake__program_t *earlier, const cake__program_t *later)
 {
     const cake__demand_t *first = run->demands[earlier->number], *second = run->demands[later->number];

@@ -97,7 +97,7 @@ static void assert_order_is_kept(site_t *site, bool is_monitored)
     assert_replies(site, pipeline, "+OK;*2$15$-1;+OK;:2;+OK;:3;*2:3:4;:0;:2;");
 }
 
-/* A monitored pipeline has no bundles. */
+/* A monitored pipeline bundles no transaction. */
 static void units_that_share_a_key_keep_their_order(void **state)
 {
     site_t site;
@@ -186,6 +186,47 @@ static void transactions_share_the_lock_of_a_key_that_they_only_read(void **stat
     assert_int_equal(try_command(&site, second, "GET", key), CAKE__REFUSED_LOCKED);
     (void)end_lock(&site, 2, CAKE__VERB_ABORT);
     assert_int_equal(try_command(&site, run, "INCR", key), CAKE__ACCEPTED);
+    test_close(&site.test);
+}
+
+/* The deletion of so many expired fields would have to precede the read, but the lock forbids it. */
+static void a_read_waits_for_the_shared_lock_of_an_expired_hash(void **state)
+{
+    site_t site;
+    char command[64];
+    open_shards(&site);
+    const test_key_t key = key_on(&site, 2, 0);
+    shard_led_by(&site, 2, 2)->runner->keys_per_unit = 1;
+    test_pipeline_t *pipeline = new_pipeline(&site);
+    for (unsigned field = 0; field < 20; field++)
+        queue_command(pipeline, "HSETEX %s PX 500 FIELDS 1 %u 1", key.text, field);
+    (void)finish_pipeline(&site, pipeline);
+    free_pipeline(pipeline);
+    assert_int_equal(try_command(&site, (cake__envelope_t){CAKE__VERB_PREPARE, .id = LOCK_ID}, "HLEN", key),
+                     CAKE__ACCEPTED);
+    wait_ms(&site.test, 600);
+    (void)snprintf(command, sizeof command, "HLEN %s\r\n", key.text);
+    test_envelope_t read = {shard_led_by(&site, 2, 1), {CAKE__VERB_RUN}, command};
+    cake_post_t post = {.fn = post_envelope, .arg = &read};
+    read.shard->consistent->store->env->ops->post(read.shard->consistent->store->env, &post);
+    wait_ms(&site.test, 100);
+    assert_true(read.is_done && read.verdict.refusal == CAKE__REFUSED_LOCKED);
+    test_close(&site.test);
+}
+
+static void the_new_keys_of_a_bundle_count_as_used(void **state)
+{
+    site_t site;
+    open_shards(&site);
+    test_pipeline_t *writes = new_pipeline(&site), *reads = new_pipeline(&site);
+    for (int id = 1; id <= NODES; id++) {
+        queue_command(writes, "SET %s 1", key_on(&site, id, 0).text);
+        queue_command(reads, "OBJECT IDLETIME %s", key_on(&site, id, 0).text);
+    }
+    assert_replies(&site, writes, "+OK;+OK;+OK;");
+    (void)finish_pipeline(&site, reads);
+    assert_int_equal(strlen(reads->replies), strlen(":0;:0;:0;"));
+    free_pipeline(reads);
     test_close(&site.test);
 }
 
@@ -916,6 +957,8 @@ int main(void)
         cmocka_unit_test(units_on_different_shards_keep_their_order_by_default),
         cmocka_unit_test(a_connection_overrides_the_order_of_its_user),
         cmocka_unit_test(transactions_share_the_lock_of_a_key_that_they_only_read),
+        cmocka_unit_test(a_read_waits_for_the_shared_lock_of_an_expired_hash),
+        cmocka_unit_test(the_new_keys_of_a_bundle_count_as_used),
         cmocka_unit_test(pipelines_on_the_same_shards_share_a_bundle),
         cmocka_unit_test(a_shared_bundle_gives_each_pipeline_its_own_outcome),
         cmocka_unit_test(pipelines_of_different_sessions_share_no_bundle),

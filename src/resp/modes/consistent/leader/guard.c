@@ -206,6 +206,14 @@ static bool allow_roaming(cake__runner_t *runner)
     return true;
 }
 
+/* Returns the weakest lock that the current command has to wait for. A rollback does not restore the lease of a staged
+ * value, so the command that takes the value passes no lock. */
+static cake__key_lock_t find_weakest_obstacle(const cake__runner_t *runner)
+{
+    const bool is_staged = (runner->shard_state.invocation.envelope.flags & CAKE__IS_STAGED) != 0;
+    return is_staged || !runner->has_shared_locks ? CAKE__KEY_IS_SHARED : CAKE__KEY_IS_EXCLUSIVE;
+}
+
 static bool check_key(cake__runner_t *runner, cake_slice_t key)
 {
     cake__shard_state_t *shard_state = &runner->shard_state;
@@ -225,8 +233,7 @@ static bool check_key(cake__runner_t *runner, cake_slice_t key)
     CAKE_ASSERT(shard_state->number == CAKE__HOME || cake__bucket_epoch(&shard_state->maps, db, bucket) > 0);
     CAKE_ASSERT(!shard_state->stored.is_retired); /* A shard retires without buckets, and gains none afterward. */
     const bool is_taken =
-        is_locked(shard_state, db, key, bucket,
-                  runner->has_shared_locks ? CAKE__KEY_IS_EXCLUSIVE : CAKE__KEY_IS_SHARED) ||
+        is_locked(shard_state, db, key, bucket, find_weakest_obstacle(runner)) ||
         (runner->context.phase.now_ns < shard_state->transfers.held_until_ns && cake__transfer_delays(runner, key));
     if (yields_key(runner, db, key, is_taken) || is_taken || is_throttled(runner, db, bucket)) {
         invocation->verdict.key_hash = cake__key_hash(db, key);
@@ -614,8 +621,8 @@ static bool admit_change(void *arg, unsigned db, cake_slice_t key)
     return cake__refuse(runner, CAKE__REFUSED_LOCKED);
 }
 
-/* A command passes shared locks, because only its effects show which keys it changes. A read can delete an expired key,
- * and a write can change nothing. */
+/* A command passes shared locks, because only its effects show which keys it changes. A write may
+ * change nothing, and a script may only read. */
 static void check_shared_locks(cake__runner_t *runner)
 {
     const cake__buf_t *effects = &runner->direct.effects.bytes;

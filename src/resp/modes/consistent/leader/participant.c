@@ -5,6 +5,7 @@
  * Without a commit record, the decider raises its fence, so that the transaction can no longer commit. Aborts therefore
  * need no records. */
 #include "resp/modes/consistent/leader/runner.h"
+#include "types/dataset/usage.h"
 
 #define UNLOCKED_BYTES_PER_OPERATION 16u /* Unlocking keys of this size takes about as long as an operation. */
 
@@ -125,6 +126,16 @@ void cake__resume_versions(cake__runner_t *runner, uint64_t version)
 
 /* ---- Finishing --------------------------------------------------------------------------------------------------- */
 
+/* The prepare has rolled its new keys back, so eviction would otherwise take them for unused. */
+static bool note_new_key(void *arg, unsigned db, cake_slice_t key)
+{
+    cake__runner_t *runner = arg;
+    cake__object_t *object = cake__dataset_find(runner->direct.dataset, db, key);
+    if (object != NULL && cake__usage_of(object) == 0)
+        cake__direct_touch(&runner->context.txn, object);
+    return true;
+}
+
 static void apply_prepared(cake__runner_t *runner, const cake__prepared_t *prepared)
 {
     cake__txn_t *txn = &runner->context.txn;
@@ -132,6 +143,8 @@ static void apply_prepared(cake__runner_t *runner, const cake__prepared_t *prepa
     cake__reader_t reader = cake__reader(effects.data, effects.len);
     for (cake__effect_t effect = {.db = 0}; txn->err == 0 && cake__effect_read(&reader, &effect);)
         cake__direct_apply(txn, &effect);
+    if (txn->err == 0)
+        (void)cake__effects_visit_keys(effects, note_new_key, runner);
     if (txn->err != CAKE_ECORRUPT)
         return;
     /* The effects do not fit if the keys have left the shard after a rescue. The locks must end nevertheless. */

@@ -6,8 +6,8 @@
 
 #define BYTES_PER_OPERATION 1024u
 
-/* A guessed call gets GUESS_OPERATIONS, and one more for each ARGUMENT_BYTES of the call. For this purpose, RESULT_BYTES of
- * its result count as an operation. */
+/* A guessed call gets GUESS_OPERATIONS, and one more for each ARGUMENT_BYTES of the call. For this purpose,
+ * RESULT_BYTES of its result count as an operation. */
 #define GUESS_OPERATIONS 1024u
 #define ARGUMENT_BYTES   4u
 #define RESULT_BYTES     64u

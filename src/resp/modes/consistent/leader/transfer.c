@@ -280,7 +280,7 @@ void cake__staged_delete_expired(cake__runner_t *runner, uint64_t now_ns)
 
 /* ---- Both sides -------------------------------------------------------------------------------------------------- */
 
-/* A route with CAKE__SHORT_REPLY gives up after the refusal, and runs again later. */
+/* A pipeline of version 0.5.0 sends CAKE__SHORT_REPLY. Its route gives up after the refusal, and runs again later. */
 bool cake__transfer_admit(cake__resp_call_t *call)
 {
     cake__runner_t *runner = cake__runner_of(call);

@@ -268,6 +268,7 @@ static int submit_item(forward_t *forward, const cake__item_t *item)
     }
     cake__route_caller_t caller = {on_result, is_item_abandoned, forward, .awaits_commit = session->tracking.is_on};
     caller.on_early_replies = on_early_replies;
+    caller.is_unverified = forward->is_unverified;
     caller.sees_all_shards = item->has_ping;
     caller.has_scope = session->is_cluster && item->type == CAKE__ITEM_COMMANDS && is_listing(session);
     for (unsigned bucket = 0; caller.has_scope && bucket < CAKE__BUCKETS; bucket++) {

@@ -1,8 +1,9 @@
 /* bundles.c runs the next units of one or more pipelines as one transaction. See pipeline.h.
  *
  * A node *shares* a bundle among the pipelines that write to the same shards, as a log shares a sync. While one such
- * bundle runs, the next ones stay *open*, and each attempt of a bundle takes over the open ones that fit. The clients of a node thus need few two-phase commits,
- * and do not wait for each other's locks. A failed shard affects no further pipeline, because all of them need it. */
+ * bundle runs, the next ones of its kind stay *open*, and each attempt of a bundle takes over the open ones. The
+ * clients of a node thus need few two-phase commits, and do not wait for each other's locks. A failed shard affects no
+ * further pipeline, because all members need it. */
 #include "resp/modes/consistent/routing/pipeline.h"
 
 #include "resp/modes/consistent/routing/roaming.h"
@@ -20,6 +21,30 @@
 #define BUNDLED_UNITS_FOR_EACH(unit, route)                                                                            \
     CAKE__OPEN_UNITS_FOR_EACH(unit, route, (route)->answered)                                                          \
     if ((unit)->path == CAKE__PATH_BUNDLE)
+
+static cake__routing_t *bundle_of(cake__list_t *link)
+{
+    return CAKE_CONTAINER_OF(link, cake__routing_t, bundle_link);
+}
+
+static bool are_of_one_kind(const cake__routing_t *first, const cake__routing_t *second)
+{
+    const cake__item_t *a = &first->item, *b = &second->item;
+    return first->shard_set == second->shard_set && a->db == b->db && a->protocol == b->protocol &&
+           a->keeps_idle_times == b->keeps_idle_times && a->is_monitored == b->is_monitored &&
+           a->has_one_db == b->has_one_db && a->author == b->author && a->script_timeout_ms == b->script_timeout_ms &&
+           a->attempt == b->attempt && cake__slice_equal(a->resume, b->resume) && cake__slice_equal(a->user, b->user);
+}
+
+static bool is_kind_running(const cake__routing_t *bundle)
+{
+    CAKE_LIST_FOR_EACH(link, &bundle->consistent->sharding.running_bundles)
+    {
+        if (are_of_one_kind(bundle, bundle_of(link)))
+            return true;
+    }
+    return false;
+}
 
 /* ---- Results ----------------------------------------------------------------------------------------------------- */
 
@@ -48,7 +73,8 @@ static void keep_bundled_reply(cake__routing_t *bundle, cake__routing_t *route, 
 }
 
 /* One unit must not make the others fail, so the units of a bundle that has had no effects are sent again, with their
- * full time. A smaller bundle avoids a unit that does not fit, but would meet a lasting lock or a failed shard again. */
+ * full time. A smaller bundle avoids a unit that does not fit, but would meet a lasting lock or a failed shard
+ * again. */
 static void end_member(cake__routing_t *bundle, cake__routing_t *route, cake__child_result_t *result)
 {
     size_t count = 0;
@@ -72,10 +98,13 @@ static void end_member(cake__routing_t *bundle, cake__routing_t *route, cake__ch
     route->bundle_max = count / SHRINKING;
 }
 
-static void close_open_bundles(cake__consistent_t *consistent)
+static void close_open_bundles(const cake__routing_t *ended)
 {
-    CAKE_LIST_FOR_EACH(link, &consistent->sharding.open_bundles)
-    cake__timer_arm_ms(consistent->store->env, &CAKE_CONTAINER_OF(link, cake__routing_t, open_link)->timer, 0);
+    CAKE_LIST_FOR_EACH(link, &ended->consistent->sharding.open_bundles)
+    {
+        if (are_of_one_kind(ended, bundle_of(link)))
+            cake__timer_arm_ms(ended->consistent->store->env, &bundle_of(link)->timer, 0);
+    }
 }
 
 /* If the bundle's transaction has failed, its reply is an error. A member may be freed when it resumes. */
@@ -86,10 +115,9 @@ static void on_bundle_result(int err, cake_slice_t bytes, void *arg)
     if (result.err == 0 && cake__reply_is_error(cake__get_rest(&result.reply)))
         result.err = CAKE_EBUSY;
     (void)cake__reply_take_number(&result.reply);
-    if (cake__list_is_linked(&bundle->open_link))
-        cake__list_remove(&bundle->open_link);
-    else if (bundle->shard_set != 0 && --bundle->consistent->sharding.running_bundles == 0)
-        close_open_bundles(bundle->consistent);
+    cake__list_remove(&bundle->bundle_link);
+    if (bundle->shard_set != 0 && !is_kind_running(bundle))
+        close_open_bundles(bundle);
     MEMBERS_FOR_EACH(member, bundle)
     end_member(bundle, member, &result);
     cake__routing_t *member = bundle->parent;
@@ -134,13 +162,6 @@ static uint64_t hash_shards(const cake__routing_t *route, size_t bytes)
     return writes ? cake__hash_bytes(&shards, sizeof shards) | 1 : 0;
 }
 
-static bool have_same_session(const cake__item_t *a, const cake__item_t *b)
-{
-    return a->db == b->db && a->protocol == b->protocol && a->keeps_idle_times == b->keeps_idle_times &&
-           a->has_one_db == b->has_one_db && a->author == b->author && a->script_timeout_ms == b->script_timeout_ms &&
-           a->attempt == b->attempt && cake__slice_equal(a->resume, b->resume) && cake__slice_equal(a->user, b->user);
-}
-
 /* An open bundle has one member, because only a running bundle takes further ones. */
 void cake__bundle_grow(cake__routing_t *bundle)
 {
@@ -149,10 +170,10 @@ void cake__bundle_grow(cake__routing_t *bundle)
     while (last->next_member != NULL)
         last = last->next_member;
     for (cake__list_t *link = open_bundles->next, *next; bundle->shard_set != 0 && link != open_bundles; link = next) {
-        cake__routing_t *open = CAKE_CONTAINER_OF(link, cake__routing_t, open_link);
+        cake__routing_t *open = bundle_of(link);
         next = link->next;
-        if (open->shard_set != bundle->shard_set || !have_same_session(&bundle->item, &open->item) ||
-            bundle->item.body.len + open->item.body.len > SHARED_BYTES || !cake__route_append(bundle, &open->item))
+        if (!are_of_one_kind(bundle, open) || bundle->item.body.len + open->item.body.len > SHARED_BYTES ||
+            !cake__route_append(bundle, &open->item))
             continue;
         last = last->next_member = open->parent;
         cake__list_remove(link);
@@ -163,14 +184,15 @@ void cake__bundle_grow(cake__routing_t *bundle)
 
 static void start_bundle(cake__routing_t *bundle)
 {
-    cake__list_remove(&bundle->open_link);
-    bundle->consistent->sharding.running_bundles += bundle->shard_set != 0;
+    cake__list_remove(&bundle->bundle_link);
+    if (bundle->shard_set != 0)
+        cake__list_push_back(&bundle->consistent->sharding.running_bundles, &bundle->bundle_link);
     cake__coordinator_start(bundle);
 }
 
 static void keep_open(cake__routing_t *bundle)
 {
-    cake__list_push_back(&bundle->consistent->sharding.open_bundles, &bundle->open_link);
+    cake__list_push_back(&bundle->consistent->sharding.open_bundles, &bundle->bundle_link);
     bundle->step = start_bundle;
     cake__timer_arm_ms(bundle->consistent->store->env, &bundle->timer, OPEN_MS);
 }
@@ -186,9 +208,8 @@ static bool create_bundle(cake__routing_t *route, const cake__item_t *item, uint
     bundle->parent = route;
     bundle->is_bundle = true;
     bundle->shard_set = shard_set;
-    cake__list_init(&bundle->open_link);
-    cake__route_launch(bundle,
-                       shard_set != 0 && route->consistent->sharding.running_bundles > 0 ? keep_open : start_bundle);
+    cake__list_init(&bundle->bundle_link);
+    cake__route_launch(bundle, is_kind_running(bundle) ? keep_open : start_bundle);
     return true;
 }
 

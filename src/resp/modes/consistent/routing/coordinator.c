@@ -75,8 +75,7 @@ void cake__coordinator_fail(cake__routing_t *route, const cake__route_part_t *pa
     cake__route_answer(route, is_in_doubt ? CAKE_EUNCERTAIN : err);
 }
 
-/* Returns the error with which a bundle gives up, or 0. A bundle of reads takes no locks, because most of its units
- * would succeed without them. */
+/* Returns the error with which a bundle gives up, or 0. */
 static int check_bundle_limits(const cake__routing_t *route, const cake__route_part_t *part)
 {
     const cake__shard_t *shard = cake__shards_find(route->consistent, part->shard);
@@ -85,8 +84,7 @@ static int check_bundle_limits(const cake__routing_t *route, const cake__route_p
         cake__is_shared_bundle(route) ? cake__min_u64(SHARED_MS + trips_ms, BUNDLE_MS) : BUNDLE_MS;
     if (cake__now_ns(route->consistent->store->env) - route->start_ns >= limit_ms * CAKE_NS_PER_MS)
         return CAKE_ENOTENOUGHNODES;
-    const bool keeps_changing = route->isolation == CAKE__READS && route->attempts >= READ_ATTEMPTS;
-    return part->refusal == CAKE__REFUSED_FULL || keeps_changing ? CAKE_EBUSY : 0;
+    return part->refusal == CAKE__REFUSED_FULL ? CAKE_EBUSY : 0;
 }
 
 /* Takes the step after a delay, unless the route has to give up on the part. */
@@ -392,6 +390,18 @@ void cake__coordinator_list_prepared(const cake__routing_t *route, cake__buf_t *
     }
 }
 
+/* The events of a single command precede those of all later commands on its slot, also on other keys. */
+static bool has_bundled_events(const cake__routing_t *route)
+{
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        if ((part->verdict.notes & CAKE__HAS_MESSAGES) != 0)
+            return route->is_bundle;
+    }
+    return false;
+}
+
+/* The message of a bundle would overtake the events and messages of the prepared parts. */
 static void send_decision(cake__routing_t *route)
 {
     cake__buf_t others = {.alloc = route->consistent->alloc};
@@ -399,6 +409,8 @@ static void send_decision(cake__routing_t *route)
     route->step = end_voting;
     if (others.err != 0 || route->decider->body.err != 0)
         cake__coordinator_fail(route, route->decider, CAKE_ENOMEM);
+    else if (route->needs_home && has_bundled_events(route))
+        cake__coordinator_fail(route, route->decider, CAKE_EBUSY);
     else
         cake__coordinator_vote(route->decider, CAKE__VERB_DECIDE, cake__buf_slice(&others));
     cake__buf_free(&others);
@@ -436,17 +448,6 @@ static bool may_wait_for(const cake__routing_t *route, const cake__route_part_t 
         holds_locks |= part->may_hold_locks;
     }
     return holds_locks || route->shard_set == 0; /* A bundle can grow in a new attempt. */
-}
-
-/* The events of a single command precede those of all later commands on its slot, also on other keys. */
-static bool has_bundled_events(const cake__routing_t *route)
-{
-    CAKE__PARTS_FOR_EACH(part, route)
-    {
-        if ((part->verdict.notes & CAKE__HAS_MESSAGES) != 0)
-            return route->is_bundle;
-    }
-    return false;
 }
 
 /* The envelopes that commit precede the client's next command in the queues of the shards. */
@@ -539,7 +540,8 @@ static bool may_decide_here(const cake__shard_t *shard)
 }
 
 /* A shard that this node leads saves a round trip, because the decision need not travel to its leader. If the highest
- * shard is distant, such a shard decides even without keys. After a conflict, the order of the locks matters more. */
+ * shard is distant, such a shard decides even without keys. After a conflict, the order of the locks matters more.
+ * For a bundle, a contended key matters most. */
 static cake__route_part_t *choose_decider(cake__routing_t *route)
 {
     cake__consistent_t *consistent = route->consistent;
@@ -685,8 +687,8 @@ static void read_clock(cake__routing_t *route)
 
 static void send_parts(cake__routing_t *route)
 {
-    const bool uses_locks = route->isolation == CAKE__WRITES ||
-                            (route->isolation == CAKE__READS && route->attempts >= READ_ATTEMPTS && !route->is_bundle);
+    const bool uses_locks =
+        route->isolation == CAKE__WRITES || (route->isolation == CAKE__READS && route->attempts >= READ_ATTEMPTS);
     spread_scripts(route);
     read_clock(route);
     if (route->err != 0 || route->trail.err != 0)

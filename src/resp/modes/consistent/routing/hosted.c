@@ -363,8 +363,8 @@ static void send_transcript(cake__routing_t *route)
         run_host(route, route->hosting.is_prepared ? CAKE__VERB_DECIDE : CAKE__VERB_RUN);
 }
 
-/* Returns the position of the guess that may have caused the part's failure, or the number of its calls. A key for which
- * the route already waits was needed by a certain call, and each retry turns that call into a guess again. */
+/* Returns the position of the guess that may have caused the part's failure, or the number of its calls. A key for
+ * which the route already waits was needed by a certain call, and each retry turns that call into a guess again. */
 static size_t find_failed_guess(const cake__route_part_t *part)
 {
     const cake__routing_t *route = part->route;

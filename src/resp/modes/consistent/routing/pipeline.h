@@ -3,8 +3,8 @@
  *   pipeline_units.c   reading the units, and choosing their paths      pipeline.c   the rounds and the replies
  *   bundles.c          several units as one transaction
  *
- * Each round gives the next units a *path*, and the other units wait for a later round. The units thereby take effect in
- * their order, even while slots move. In this example, the keys a and b are on different shards:
+ * Each round gives the next units a *path*, and the other units wait for a later round. The units thereby take effect
+ * in their order, even while slots move. In this example, the keys a and b are on different shards:
  *
  *      SET a  GET a  RENAME a b  SET a  GET b  MSET a b  PUBLISH
  *      └── part ──┘  └─ alone ┘  └─────────── bundle ──────────┘

@@ -70,6 +70,8 @@ static reach_t add_command(cake__routing_t *route, cake__routed_unit_t *unit, co
     unit->publishes = command->role == ROLE_PUBLISH && !has_keys && !unit->is_transaction;
     unit->may_bundle &= (has_keys || unit->publishes || (command->flags & CMD_PRIVATE) != 0) &&
                         (command->flags & (CMD_NO_MULTI | CMD_NO_QUEUE)) == 0;
+    if (route->item.is_monitored && (unit->is_transaction || cake__runs_scripts(command)))
+        unit->may_bundle = false; /* The trace of a bundle may be too short for the nested commands. */
     cake__route_spread_script(route, command);
     if (has_keys || !cake__needs_data(command))
         return has_keys ? REACHES_SLOTS : REACHES_NOTHING;
@@ -144,11 +146,10 @@ bool cake__pipeline_start(cake__routing_t *route)
         (route->units = cake__calloc(route->consistent->alloc, item->count, sizeof *route->units)) != NULL) {
         const size_t count = read_units(route);
         route->unit_count = count < 2 ? 0 : count;
-        /* The trace of a bundle would be too short for a monitor, and a conversion checks each command's memory. An
-         * older leader would ignore the limits of a bundle. */
-        route->has_bundles = !item->is_monitored && (item->author & CAKE__CONVERSION_BIT) == 0 &&
+        /* A conversion checks each command's memory, and an older leader would ignore the limits of a bundle. */
+        route->has_bundles = (item->author & CAKE__CONVERSION_BIT) == 0 &&
                              cake__store_understands(route->consistent->store, CAKE__FEATURE_PIPELINES);
-        route->shares_bundles = true;
+        route->shares_bundles = !route->caller.is_unverified;
         route->bundle_max = count;
     }
     if (route->unit_count == 0 && item->has_transactions) {
@@ -240,20 +241,20 @@ static void choose_part_in_order(cake__routing_t *route)
     }
 }
 
-/* Returns false, and gives no unit a path, if the next units are better off without a bundle. */
-static bool choose_bundle(cake__routing_t *route)
+/* Returns false, and gives no unit a path, if the next units are better off without a bundle. With the order per slot,
+ * the bundle ends with the last unit that needs a child. */
+static bool choose_bundle(cake__routing_t *route, bool has_slot_order)
 {
-    const cake__routed_unit_t *last = NULL;
-    size_t count = 0, rounds = 0;
+    const cake__routed_unit_t *first = &route->units[route->answered], *last = first;
+    size_t count = 0, rounds = 1;
     CAKE__OPEN_UNITS_FOR_EACH(unit, route, route->answered)
     {
-        if (!route->has_bundles || !unit->may_bundle || count == route->bundle_max)
+        if (!route->has_bundles || !unit->may_bundle || count++ == route->bundle_max)
             break;
-        rounds += unit->needs_child ? CHEAP_ROUNDS + 1 : last == NULL || last->shard != unit->shard;
-        last = unit;
-        count++;
+        rounds += unit->needs_child ? CHEAP_ROUNDS : last->shard != unit->shard;
+        last = unit->needs_child || !has_slot_order ? unit : last;
     }
-    if (count < 2 || rounds <= CHEAP_ROUNDS)
+    if (last == first || rounds <= CHEAP_ROUNDS)
         return false;
     for (cake__routed_unit_t *unit = &route->units[route->answered]; unit <= last; unit++)
         unit->path = CAKE__PATH_BUNDLE;
@@ -268,9 +269,10 @@ void cake__pipeline_choose_paths(cake__routing_t *route)
         find_shards(route, unit);
         unit->path = CAKE__PATH_NONE;
     }
-    if (!first->needs_child && needs_only_slot_order(route))
+    const bool has_slot_order = needs_only_slot_order(route);
+    if (has_slot_order && !first->needs_child)
         choose_parts_per_slot(route);
-    else if (!choose_bundle(route))
+    else if (!choose_bundle(route, has_slot_order))
         choose_part_in_order(route);
     if (first->path == CAKE__PATH_NONE)
         first->path = CAKE__PATH_ALONE;

@@ -21,6 +21,7 @@ typedef struct cake__route_caller {
     void *arg;
     /* This optional function is called when cake__route_early_bytes has grown. It must not release the route. */
     void (*on_early_replies)(void *arg);
+    bool is_unverified;   /* The item may have to be abandoned at any time, so it shares no bundle. */
     bool awaits_commit;   /* The result waits until every shard has applied the transaction. */
     bool sees_all_shards; /* The first result includes the acknowledged writes of all reachable shards. */
     bool has_scope;       /* Listings cover only the buckets in `scope`. */

@@ -155,11 +155,11 @@ struct cake__routing {
     bool has_timed_out; /* A part or a child of the current round has timed out. */
     cake__buf_t slots;  /* The units list their further slots here, as u16. */
     cake__buf_t uses;
-    cake__routing_t *parent; /* The route is a child of this pipeline, unless the pointer is NULL. */
-    bool is_bundle; /* The child fails with CAKE_EBUSY if a shard refuses it as full, or if its reads keep changing. */
+    cake__routing_t *parent;      /* The route is a child of this pipeline, unless the pointer is NULL. */
+    bool is_bundle;               /* The child fails with CAKE_EBUSY if a smaller one may succeed. */
     cake__routing_t *next_member; /* This pipeline has the next units of the same bundle (bundles.c). */
     uint64_t shard_set;           /* Pipelines whose shards have this hash may share the bundle, unless it is 0. */
-    cake__list_t open_link;
+    cake__list_t bundle_link;
 
     /* coordinator.c */
     const cake__splitter_t *splitter;

@@ -497,6 +497,7 @@ int cake__shards_init(cake__consistent_t *consistent, uint32_t option_dbs, const
     cake__list_init(&sharding->released);
     cake__list_init(&sharding->routes);
     cake__list_init(&sharding->open_bundles);
+    cake__list_init(&sharding->running_bundles);
     cake__map_init(&sharding->by_number, consistent->alloc);
     const int err = init_shard(&consistent->home, consistent, CAKE__HOME);
     cake__list_push_back(&sharding->shards, &consistent->home.link);

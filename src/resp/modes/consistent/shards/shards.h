@@ -191,10 +191,10 @@ typedef struct cake__sharding {
     struct {
         uint64_t hash, until_ns;
     } seen_scripts[CAKE__SEEN_SCRIPTS];
-    cake__list_t open_bundles; /* These routes wait for further pipelines (routing/bundles.c). */
-    size_t running_bundles;    /* So many bundles that could be shared are running. */
-    uint64_t conflict_hash;    /* The key with this hash has been the latest to delay a bundle. */
-    uint16_t contended_shard;  /* This shard decides the node's bundles until contended_until_ns. */
+    cake__list_t open_bundles;    /* These routes wait for further pipelines (routing/bundles.c). */
+    cake__list_t running_bundles; /* These bundles are running, and could be shared. */
+    uint64_t conflict_hash;       /* The key with this hash has been the latest to delay a bundle. */
+    uint16_t contended_shard;     /* This shard decides the node's bundles until contended_until_ns. */
     uint64_t contended_until_ns;
     _Atomic uint64_t known_scripts[CAKE__KNOWN_SCRIPTS]; /* routing/roaming.c keeps its table here. */
 } cake__sharding_t;
