@@ -185,6 +185,9 @@ class ShardedDatacake(ShardedSystem):
                                f"--redis-cluster=127.0.0.1:{self.ports[-1]}"))
         self.nodes[-1].start(wait=len(self.nodes) == 1)
 
+    def order_per_slot(self) -> None:
+        assert Client(self.normal_ports[0])("ACL", "SETUSER", "default", "pipeline-order=slot") == b"OK"
+
     def drain_last_node(self) -> None:
         result = self.nodes[0].run("forget", str(self.nodes[-1].id), "--drain")
         assert result.status == 0, result.err

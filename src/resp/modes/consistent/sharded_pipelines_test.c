@@ -482,7 +482,7 @@ static void each_unit_of_a_bundle_has_its_own_trace(void **state)
     test_close(&site.test);
 }
 
-static void large_replies_of_several_shards_arrive_one_at_a_time(void **state)
+static void large_replies_of_several_shards_arrive_in_portions(void **state)
 {
     enum { COUNT = 12 };
     site_t site;
@@ -496,7 +496,7 @@ static void large_replies_of_several_shards_arrive_one_at_a_time(void **state)
     (void)finish_pipeline(&site, writes);
     (void)finish_pipeline(&site, reads);
     assert_true(reads->count == COUNT && strstr(reads->replies, "failed") == NULL);
-    assert_in_range(reads->largest, 2 * LARGE_BYTES, 3 * LARGE_BYTES);
+    assert_in_range(reads->largest, 2 * LARGE_BYTES, CAKE__BUNDLE_REPLY_MAX);
     free_pipeline(writes);
     free_pipeline(reads);
     test_close(&site.test);
@@ -973,7 +973,7 @@ int main(void)
         cmocka_unit_test(a_shard_refuses_a_bundle_with_a_rejected_command),
         cmocka_unit_test(a_shard_refuses_a_bundle_that_needs_a_worker),
         cmocka_unit_test(each_unit_of_a_bundle_has_its_own_trace),
-        cmocka_unit_test(large_replies_of_several_shards_arrive_one_at_a_time),
+        cmocka_unit_test(large_replies_of_several_shards_arrive_in_portions),
         cmocka_unit_test(the_keys_of_a_caching_client_come_with_their_replies),
         cmocka_unit_test(a_pipeline_can_include_the_effects_of_other_shards),
         cmocka_unit_test(a_message_waits_for_the_writes_before_it),

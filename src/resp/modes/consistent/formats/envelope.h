@@ -97,7 +97,8 @@ typedef enum cake__envelope_flag {
     CAKE__SWAPS = 1 << 17,      /* The vote covers a SWAPDB, and the encoding includes new_version and new_owners. */
 } cake__envelope_flag_t;
 
-#define CAKE__SHORT_REPLY_MAX (256u << 10)
+#define CAKE__SHORT_REPLY_MAX  (256u << 10)
+#define CAKE__BUNDLE_REPLY_MAX (2u << 20) /* This limit applies instead to a bundle. */
 
 /* The halves of RENAME, MOVE and COPY have one of these values as their event_alias. It replaces the keyspace events of
  * DEL and RESTORE. */

@@ -606,7 +606,9 @@ bool cake__guard_is_veto(const cake__runner_t *runner, cake_slice_t reply)
 static bool exceeds_limits(const cake__runner_t *runner)
 {
     const cake__invocation_t *invocation = &runner->shard_state.invocation;
-    return ((invocation->envelope.flags & CAKE__SHORT_REPLY) != 0 && runner->session.out.len > CAKE__SHORT_REPLY_MAX) ||
+    const size_t reply_max =
+        (invocation->envelope.flags & CAKE__BUNDLE) != 0 ? CAKE__BUNDLE_REPLY_MAX : CAKE__SHORT_REPLY_MAX;
+    return ((invocation->envelope.flags & CAKE__SHORT_REPLY) != 0 && runner->session.out.len > reply_max) ||
            ((invocation->envelope.flags & CAKE__BUNDLE) != 0 &&
             (invocation->unadmitted != 0 || (cake__runner_has_written(runner) && cake__runner_is_full(runner))));
 }

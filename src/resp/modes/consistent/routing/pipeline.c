@@ -137,7 +137,7 @@ static void end_round(cake__routing_t *route)
     cake__part_reuse(part);
     route->step = cake__pipeline_step;
     if (route->answered > earlier_count)
-        route->bundle_max = cake__min_u64(2 * route->bundle_max + 1, route->unit_count);
+        route->bundle_max = cake__min_u64(route->bundle_max + route->bundle_max / 2 + 1, route->unit_count);
     if (route->answered > earlier_count || route->trail.err != 0)
         answer_with_replies(route, earlier_count);
     else if (!cake__route_wait(route, is_urgent))
