@@ -35,6 +35,7 @@ static void commands_with_an_unknown_outcome_are_not_sent_again(void **state)
     queue_command(pipeline, "GET %s", key_on(&site, 2, 0).text); /* This reply gives the other commands new time. */
     queue_command(pipeline, "INCR %s", first.text);
     queue_command(pipeline, "INCR %s", second.text);
+    pipeline->item.has_slot_order = true;
     site.test.nodes[2].wal.refusing.err = site.test.nodes[3].wal.refusing.err = CAKE_EIO;
     start_pipeline(pipeline);
     wait_ms(&site.test, pipeline->consistent->groups->options.timeout_ms + 500);
@@ -61,7 +62,7 @@ static void a_decision_that_commits_after_its_timeout_applies_to_all_shards(void
     (void)finish_pipeline(&site, pipeline);
     delay_messages_to_node_1(&site, 0);
     wait_ms(&site.test, 15000);
-    assert_replies(&site, pipeline, "failed;:1;");
+    assert_replies(&site, pipeline, "failed;failed;");
     assert_values(&site, first, second, "*2$1a$1b;");
     test_close(&site.test);
 }

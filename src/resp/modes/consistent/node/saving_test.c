@@ -188,6 +188,7 @@ static void the_count_of_changes_includes_the_shards(void **state)
     pretend_disks(&site);
     client_open(&client, &site.test.voting.cluster, 2);
     const uint64_t before = persistence_field(&client, "rdb_changes_since_last_save:");
+    assert_answer(&client, "CLIENT PIPELINE-ORDER SLOT", OK); /* A two-phase commit would count several times. */
     assert_answer(&client, "SET a 1\r\nSET b 1\r\nSET c 1\r\nDEL d", OK OK OK ":0\r\n");
     assert_int_equal(persistence_field(&client, "rdb_changes_since_last_save:"), before + 3);
     assert_answer(&client, "BGSAVE", STARTED);
