@@ -20,7 +20,6 @@ MAX_FAILED_SHARE = 0.25
 # The product has these faults, which the checkers find and count as waivers. Each one must occur in its seeds, so that a
 # waiver cannot outlive its fault. The values are the workload, the first seed and the number of seeds.
 EXPECTED_FAILURES = {
-    "known-time-differs-between-shards": ("sharded", 1020, 5),
     "known-polling-of-locks": ("sharded", 13, 1),
 }
 

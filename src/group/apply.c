@@ -283,7 +283,8 @@ static bool may_omit_results(const cake__group_replica_t *replica, uint64_t inde
 }
 
 /* The node that has executed a request has its effects already. */
-static int pass_outcome(cake__group_replica_t *replica, const cake__group_request_t *request, uint64_t index)
+static int pass_outcome(cake__group_replica_t *replica, const cake__group_request_t *request, uint64_t index,
+                        uint64_t time_ms)
 {
     cake__group_outcome_t outcome;
     if (replica->speculation == NULL || !cake__group_outcome_decode(request->items, &outcome))
@@ -291,6 +292,7 @@ static int pass_outcome(cake__group_replica_t *replica, const cake__group_reques
     int err = 0;
     if (index > replica->speculation->index) {
         cake__group_outcome_t needed = outcome;
+        replica->speculation->time_ms = time_ms;
         if (may_omit_results(replica, index, request))
             needed.results.len = 0;
         err = cake__group_machine_replay(&replica->machine, request, &needed);
@@ -307,7 +309,7 @@ static int pass_requests(cake__group_replica_t *replica, machine_job_t *job, uin
     int err = 0;
     for (uint64_t index = replica->applied + 1; index <= until && err == 0; index++) {
         if (cake__group_entry_decode(cake__raft_log_at(&replica->raft.log, index), &request, &time_ms))
-            err = request.kind == CAKE__GROUP_EXECUTE ? pass_outcome(replica, &request, index)
+            err = request.kind == CAKE__GROUP_EXECUTE ? pass_outcome(replica, &request, index, time_ms)
                                                       : pass_request(replica, job, &request, time_ms);
     }
     for (cake__group_read_t **read; err == 0 && (read = cake__replica_find_read(replica, until)) != NULL;) {

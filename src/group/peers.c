@@ -267,6 +267,7 @@ static void on_tick(void *arg)
     groups->now_ns = cake__now_ns(groups->env);
     cake__timer_arm_ms(groups->env, &groups->peers->tick, TICK_MS);
     cake__clocks_refresh(groups);
+    cake__cluster_time_correct(groups);
     cake__room_advance(groups, 0);
     if (groups->peers->is_gossip_stale)
         read_gossip(groups);

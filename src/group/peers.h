@@ -6,6 +6,7 @@
 #define CAKE_GROUP_PEERS_H
 
 #include "group/placement/clocks.h"
+#include "group/placement/cluster_time.h"
 
 /* Two nodes compare hashes of the same set of replicas: those that one of the nodes leads on the other. */
 typedef struct cake__group_comparison {
@@ -48,6 +49,7 @@ typedef struct cake__group_peers {
     cake__map_t by_id;
     cake__group_peer_t *self;
     cake__group_clocks_t clocks;
+    cake__cluster_time_t time;
     cake_timer_t tick;
     uint64_t copying_ns; /* This node sends the flag CAKE__GROUP_COPYING until this time. */
     uint64_t patient_ns; /* Until this time, this node or a peer has that flag. */

@@ -48,6 +48,7 @@ typedef struct cake__group_speculation {
     uint64_t term;
     uint64_t withheld;    /* A member of an earlier version needs a snapshot that covers this entry, unless it is 0. */
     uint64_t announce_ns; /* The followers learn the commit index at this time, unless it is 0. */
+    uint64_t time_ms;     /* The latest entry or request of any leader has had this time. */
     bool is_loaded;       /* The latest request had so many items that another entry will probably follow soon. */
     bool is_draining;     /* No request runs until that entry is applied. */
     bool has_predecessor; /* A deleted group has had the same name. */
@@ -220,7 +221,7 @@ cake__group_read_t **cake__replica_find_read(cake__group_replica_t *replica, uin
 void cake__replica_drop_read(cake__group_replica_t *replica, cake__group_read_t **link);
 /* Returns whether the leader has to pause before it appends further commands. */
 bool cake__replica_is_backlogged(const cake__group_replica_t *replica);
-void cake__group_entry_encode(const cake_groups_t *groups, const cake__group_request_t *request, cake__buf_t *out);
+void cake__group_entry_encode(uint64_t time_ms, const cake__group_request_t *request, cake__buf_t *out);
 /* Decodes the request and the leader's time from a log entry. Returns false if the entry has no request, or is
  * evicted. */
 bool cake__group_entry_decode(const cake__raft_entry_t *entry, cake__group_request_t *request, uint64_t *time_ms);
@@ -231,6 +232,8 @@ void cake__group_on_reply(cake_groups_t *groups, uint64_t group_id, cake_slice_t
 void cake__replica_queue_execution(cake__group_replica_t *replica, const cake__group_request_t *request);
 /* Fills in the members that describe the state, for the first item of a request from this node. */
 cake__execution_t cake__replica_describe_execution(const cake__group_replica_t *replica, uint16_t node_id);
+/* Returns the time of a leader, which starts no earlier than the last entry of its predecessor. */
+uint64_t cake__replica_advance_time(cake__group_replica_t *replica);
 void cake__replica_execute(cake__group_replica_t *replica);
 void cake__replica_drop_slots(cake__group_replica_t *replica);
 void cake__replica_publish_effects(cake__group_replica_t *replica, const cake__group_outcome_t *outcome);

@@ -4,7 +4,7 @@
 #include "group/placement/placement.h"
 #include "group/versions.h"
 
-#define TIME_BYTES     8u  /* An entry consists of the leader's wall clock time and a request. */
+#define TIME_BYTES     8u  /* An entry consists of the leader's time and a request. */
 #define RECENT_ENTRIES 64u /* The search for a resent request examines this many entries. */
 
 /* Datacake 0.3.0 skips an entry of an unknown kind, but stops at an executed request in a group without an executor.
@@ -40,9 +40,9 @@ void cake__group_on_reply(cake_groups_t *groups, uint64_t group_id, cake_slice_t
 
 /* ---- Commands ---------------------------------------------------------------------------------------------------- */
 
-void cake__group_entry_encode(const cake_groups_t *groups, const cake__group_request_t *request, cake__buf_t *out)
+void cake__group_entry_encode(uint64_t time_ms, const cake__group_request_t *request, cake__buf_t *out)
 {
-    cake__put_le(out, cake__wall_ms(groups->env), TIME_BYTES);
+    cake__put_le(out, time_ms, TIME_BYTES);
     if (request->version <= 1) {
         cake__group_request_encode(request, out);
         return;
@@ -107,9 +107,8 @@ static void propose_request(cake__group_replica_t *replica, cake__group_request_
     if (distrusts_clock && !cake__replica_has_clock_dispute(replica))
         return;
     cake__buf_clear(entry);
-    cake__group_entry_encode(groups, request, entry);
-    if (entry->err == 0 && distrusts_clock)
-        cake__store_le(entry->data, cake__replica_earliest_wall_ms(replica), TIME_BYTES);
+    cake__group_entry_encode(distrusts_clock ? cake__replica_earliest_wall_ms(replica) : cake__wall_ms(groups->env),
+                             request, entry);
     if (entry->err == 0)
         (void)cake__replica_step(replica, (cake__raft_event_t){CAKE__RAFT_PROPOSE, .command = cake__buf_slice(entry)});
 }

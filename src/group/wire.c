@@ -92,6 +92,8 @@ void cake__group_heartbeat_encode(const cake__group_heartbeat_t *heartbeat, cake
     cake__put_string(out, heartbeat->disk_path);
     if (heartbeat->held_ns != 0)
         cake__put_u64(out, heartbeat->held_ns);
+    if (heartbeat->held_ns != 0 && heartbeat->cluster_ms != 0)
+        cake__put_u64(out, heartbeat->cluster_ms);
 }
 
 bool cake__group_heartbeat_decode(cake_slice_t bytes, cake__group_heartbeat_t *out)
@@ -113,6 +115,8 @@ bool cake__group_heartbeat_decode(cake_slice_t bytes, cake__group_heartbeat_t *o
         out->room_bytes = cake__get_u64(&reader);
         out->disk_path = cake__get_string(&reader, CAKE__SPACE_PATH_BYTES - 1);
         out->held_ns = reader.err == 0 && cake__reader_left(&reader) >= sizeof(uint64_t) ? cake__get_u64(&reader) : 0;
+        if (out->held_ns != 0 && cake__reader_left(&reader) >= sizeof(uint64_t))
+            out->cluster_ms = cake__get_u64(&reader);
     }
     return reader.err == 0;
 }

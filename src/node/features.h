@@ -57,7 +57,8 @@
  *   BACKDATING        obeys cake_write_options_t.as_of in forwarded calls of data types and Redis commands
  *   DELETIONS         applies the effect that carries the deletions of moving buckets (types/dataset/deletions.h)
  *   SHARED_LOCKS      lets several prepared transactions read one key (resp/modes/consistent/leader/shard_state.h), and
- *                     reads users with the rule pipeline-order */
+ *                     reads users with the rule pipeline-order
+ *   CLUSTER_TIME      exchanges the cluster time in envelopes (resp/modes/consistent/leader/shared_time.c) */
 #define CAKE__FEATURES(X)                                                                                              \
     X(TELLS, 0, "versions")                                                                                            \
     X(SETTLES, 1, "settling")                                                                                          \
@@ -88,7 +89,8 @@
     X(REPLACED_DISKS, 41, "lists of replaced disks")                                                                   \
     X(BACKDATING, 42, "restores of missing keys into shards")                                                          \
     X(DELETIONS, 43, "watches across moves of buckets")                                                                \
-    X(SHARED_LOCKS, 44, "ordered pipelines across shards")
+    X(SHARED_LOCKS, 44, "ordered pipelines across shards")                                                             \
+    X(CLUSTER_TIME, 45, "one time for all shards")
 
 typedef enum cake__feature {
 #define CAKE__FEATURE_ENUM(name, bit, text) CAKE__FEATURE_##name = (bit),

@@ -22,6 +22,7 @@
 #include "env/env.h"
 #include "group/executor/feed.h"
 #include "group/executor/replica_reads.h"
+#include "group/placement/cluster_time.h"
 #include "node/features.h"
 #include "register/voters.h"
 
@@ -55,10 +56,11 @@ typedef struct cake__execution {
     bool is_first;      /* The item is the first one of its request. */
     bool is_split;      /* The name belongs to two groups, so the item must not write. */
     bool is_on_worker;  /* The item may take long. If it is postponed nevertheless, it starts over. */
-    /* The item runs on the replica of its own node (replica_reads.h), by the leader's clock. If the item would have
+    /* The item runs on the replica of its own node (replica_reads.h), by the leader's time. If the item would have
      * effects, the executor must change nothing and postpone it. */
     bool is_on_replica;
-    uint64_t wall_ms;
+    uint64_t wall_ms; /* The request runs at this time. */
+    bool knows_time;  /* The time of the leader is the cluster time (cluster_time.h), and not just that of its clock. */
     /* If full_disk is set, the effects of the request may add at most room_bytes of data. Deletes are always allowed.
      * The string is the error for an item that adds more. */
     const char *full_disk;

@@ -145,7 +145,7 @@ static cake__group_echo_t make_echo(cake__group_replica_t *replica, uint16_t nod
     if (!cake__replica_leads(replica) || replica->speculation == NULL)
         return echo;
     cake__clocks_refresh(replica->group->groups);
-    echo.wall_ms = cake__wall_ms(replica->group->groups->env);
+    echo.wall_ms = cake__replica_advance_time(replica);
     echo.is_granted = !raft->config.is_deleted && is_replicating(raft, node_id) &&
                       !cake__state_checksum_doubts_leader(replica) && cake__replica_may_use_clock(replica);
     echo.index = cake__raft_read_barrier(raft).index;

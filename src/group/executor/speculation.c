@@ -54,14 +54,22 @@ cake__execution_t cake__replica_describe_execution(const cake__group_replica_t *
                                .is_split = replica->group->is_split};
 }
 
+uint64_t cake__replica_advance_time(cake__group_replica_t *replica)
+{
+    uint64_t *time_ms = &replica->speculation->time_ms;
+    return *time_ms = cake__time_after(cake__cluster_time_ms(replica->group->groups), *time_ms);
+}
+
 static void prepare_execution(attempt_t *attempt)
 {
-    const cake__group_replica_t *replica = attempt->job.replica;
+    cake__group_replica_t *replica = attempt->job.replica;
     attempt->logged.alloc = attempt->references.alloc = attempt->earlier.alloc = replica->group->groups->alloc;
     attempt->may_repeat =
         attempt->request.is_windowed ||
         cake__node_understands(replica->group->groups->node, attempt->request.node_id, CAKE__FEATURE_BOUNDS);
     attempt->execution = cake__replica_describe_execution(replica, attempt->request.node_id);
+    attempt->execution.wall_ms = cake__replica_advance_time(replica);
+    attempt->execution.knows_time = cake__cluster_time_is_known(replica->group->groups);
     attempt->execution.room_bytes = cake__replica_room(replica, attempt->full_disk);
     attempt->execution.full_disk = attempt->full_disk[0] != '\0' ? attempt->full_disk : NULL;
 }
@@ -180,7 +188,7 @@ static int log_effects(cake__group_replica_t *replica, cake__group_request_t hea
     header.items = cake__slice(NULL, 0);
     outcome.results = logged_results;
     cake__group_machine_sign(&replica->machine, &header);
-    cake__group_entry_encode(groups, &header, &entry);
+    cake__group_entry_encode(replica->speculation->time_ms, &header, &entry);
     cake__group_outcome_encode(&outcome, &entry);
     const cake__raft_event_t event = {CAKE__RAFT_PROPOSE, .command = cake__buf_slice(&entry), .gives_command = true};
     if ((err = entry.err != 0 ? entry.err : cake__replica_step(replica, event)) != 0) {

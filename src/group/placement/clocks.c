@@ -8,21 +8,15 @@
 #define PRECISE_MS     1000  /* A wider estimate replaces the previous one only if they contradict each other. */
 #define DISPUTE_MS     2000u /* A jump of all clocks looks like a dispute until the next heartbeats. */
 #define JUMP_MS        100
-#define WALL_MS_MAX    (UINT64_C(1) << 60) /* Differences of times up to this one do not overflow. */
-
-static int64_t epoch_of(uint64_t wall_ms, uint64_t monotonic_ns)
-{
-    return (int64_t)cake__min_u64(wall_ms, WALL_MS_MAX) - (int64_t)(monotonic_ns / CAKE_NS_PER_MS);
-}
 
 /* ---- Peers ------------------------------------------------------------------------------------------------------- */
 
 int64_t cake__clocks_offset_ms(const cake__group_peer_t *peer)
 {
     const int64_t own_ms = peer->groups->peers->clocks.epoch_ms;
-    if (own_ms > peer->clock.latest_epoch_ms)
-        return own_ms - peer->clock.latest_epoch_ms;
-    return own_ms < peer->clock.earliest_epoch_ms ? own_ms - peer->clock.earliest_epoch_ms : 0;
+    if (own_ms > peer->clock.epoch.latest_ms)
+        return own_ms - peer->clock.epoch.latest_ms;
+    return own_ms < peer->clock.epoch.earliest_ms ? own_ms - peer->clock.epoch.earliest_ms : 0;
 }
 
 static cake__clock_verdict_t judge(const cake__group_peer_t *peer)
@@ -59,7 +53,7 @@ static void set_verdict(cake__group_peer_t *peer, cake__clock_verdict_t verdict)
 void cake__clocks_refresh(cake_groups_t *groups)
 {
     cake__group_clocks_t *clocks = &groups->peers->clocks;
-    const int64_t epoch_ms = epoch_of(cake__wall_ms(groups->env), cake__now_ns(groups->env));
+    const int64_t epoch_ms = cake__epoch_of(cake__wall_ms(groups->env), cake__now_ns(groups->env));
     if (epoch_ms - clocks->epoch_ms < JUMP_MS && clocks->epoch_ms - epoch_ms < JUMP_MS)
         return;
     clocks->epoch_ms = epoch_ms;
@@ -72,9 +66,11 @@ void cake__clocks_refresh(cake_groups_t *groups)
 
 void cake__clocks_stamp(const cake__group_peer_t *peer, cake__group_heartbeat_t *heartbeat)
 {
+    cake_groups_t *groups = peer->groups;
     heartbeat->has_clock = true;
-    heartbeat->wall_ms = cake__wall_ms(peer->groups->env);
-    heartbeat->sent_ns = cake__now_ns(peer->groups->env);
+    heartbeat->sent_ns = cake__now_ns(groups->env);
+    heartbeat->wall_ms = cake__wall_ms(groups->env);
+    heartbeat->cluster_ms = groups->peers->time.is_timekeeper ? cake__cluster_time_ms(groups) : 0;
     heartbeat->echo_ns = peer->clock.echo_ns;
     heartbeat->held_ns = heartbeat->sent_ns - cake__min_u64(peer->clock.arrived_ns, heartbeat->sent_ns) + 1;
 }
@@ -92,12 +88,31 @@ static void note_trip(cake__peer_clock_t *clock, uint64_t trip_ns)
     clock->trip_ns = cake__min_u64(clock->trip_ns, trip_ns);
 }
 
+/* The sender has read the time after first_ns, and has rounded it down. */
+static cake__epoch_range_t bound_epoch(uint64_t time_ms, uint64_t first_ns, uint64_t arrived_ns)
+{
+    return (cake__epoch_range_t){cake__epoch_of(time_ms, arrived_ns), cake__epoch_of(time_ms, first_ns) + 1};
+}
+
+static void note_epoch(cake__group_peer_t *peer, cake__epoch_range_t epoch)
+{
+    cake__peer_clock_t *clock = &peer->clock;
+    if (clock->verdict >= CAKE__CLOCK_CLOSE && epoch.latest_ms - epoch.earliest_ms > PRECISE_MS &&
+        epoch.earliest_ms <= clock->epoch.earliest_ms && epoch.latest_ms >= clock->epoch.latest_ms)
+        return;
+    clock->epoch = epoch;
+    if (judge(peer) != clock->verdict)
+        cake__clocks_refresh(peer->groups);
+    set_verdict(peer, judge(peer));
+}
+
 void cake__clocks_on_heartbeat(cake__group_peer_t *peer, const cake__group_heartbeat_t *heartbeat)
 {
     cake_groups_t *groups = peer->groups;
     cake__peer_clock_t *clock = &peer->clock;
     clock->echo_ns = heartbeat->sent_ns;
     clock->arrived_ns = groups->now_ns;
+    clock->is_timekeeper = false;
     if (!heartbeat->has_clock) {
         set_verdict(peer, CAKE__CLOCK_UNTOLD);
         return;
@@ -107,18 +122,13 @@ void cake__clocks_on_heartbeat(cake__group_peer_t *peer, const cake__group_heart
         heartbeat->echo_ns > groups->now_ns)
         return;
     const uint64_t echoed_ns = groups->now_ns - heartbeat->echo_ns;
+    const uint64_t held_ns = heartbeat->held_ns == 0 ? 0 : cake__min_u64(heartbeat->held_ns - 1, echoed_ns);
     if (heartbeat->held_ns != 0)
-        note_trip(clock, echoed_ns - cake__min_u64(heartbeat->held_ns - 1, echoed_ns));
-    const int64_t earliest_ms = epoch_of(heartbeat->wall_ms, groups->now_ns);
-    const int64_t latest_ms = epoch_of(heartbeat->wall_ms, heartbeat->echo_ns);
-    if (clock->verdict >= CAKE__CLOCK_CLOSE && latest_ms - earliest_ms > PRECISE_MS &&
-        earliest_ms <= clock->earliest_epoch_ms && latest_ms >= clock->latest_epoch_ms)
-        return;
-    clock->earliest_epoch_ms = earliest_ms;
-    clock->latest_epoch_ms = latest_ms;
-    if (judge(peer) != clock->verdict)
-        cake__clocks_refresh(groups);
-    set_verdict(peer, judge(peer));
+        note_trip(clock, echoed_ns - held_ns);
+    note_epoch(peer, bound_epoch(heartbeat->wall_ms, heartbeat->echo_ns + held_ns, groups->now_ns));
+    clock->is_timekeeper = clock->has_new_time = heartbeat->cluster_ms != 0;
+    clock->cluster_epoch = bound_epoch(heartbeat->cluster_ms, heartbeat->echo_ns + held_ns, groups->now_ns);
+    cake__cluster_time_correct(groups);
 }
 
 /* ---- Replicas ---------------------------------------------------------------------------------------------------- */

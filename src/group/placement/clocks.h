@@ -1,4 +1,4 @@
-/* clocks.h compares the wall clock of this node with those of its peers, because the leader's clock expires keys.
+/* clocks.h compares the wall clock of this node with those of its peers, because the wall clocks expire keys.
  *
  * A heartbeat carries the sender's wall clock and monotonic clock, and echoes the receiver's monotonic clock.
  * As in NTP, the sender has read its wall clock between the echoed time and the arrival, so a delay only widens the
@@ -19,10 +19,23 @@ typedef enum cake__clock_verdict {
 } cake__clock_verdict_t;
 
 /* An *epoch* is the time of a wall clock at which this node's monotonic clock was 0, in Unix milliseconds. */
+typedef struct cake__epoch_range {
+    int64_t earliest_ms;
+    int64_t latest_ms;
+} cake__epoch_range_t;
+
+/* The limit keeps the differences of epochs from overflowing. */
+static inline int64_t cake__epoch_of(uint64_t wall_ms, uint64_t monotonic_ns)
+{
+    return (int64_t)cake__min_u64(wall_ms, UINT64_C(1) << 60) - (int64_t)(monotonic_ns / CAKE_NS_PER_MS);
+}
+
 typedef struct cake__peer_clock {
     cake__clock_verdict_t verdict;
-    int64_t earliest_epoch_ms; /* The epoch of the peer's clock lies between this member and the next one. */
-    int64_t latest_epoch_ms;
+    cake__epoch_range_t epoch;
+    bool is_timekeeper; /* The latest heartbeat has carried the cluster time (cluster_time.h). */
+    bool has_new_time;  /* This node has yet to catch up with that time. */
+    cake__epoch_range_t cluster_epoch;
     uint64_t echo_ns;    /* This was the peer's monotonic clock in its latest heartbeat. */
     uint64_t arrived_ns; /* That heartbeat has arrived at this time. */
     uint64_t trip_ns;    /* This is the shortest round trip of the current and the previous period, or 0 if unknown. */

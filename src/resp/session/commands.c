@@ -35,9 +35,11 @@ static void run_echo(cake__resp_call_t *call)
 
 static void run_time(cake__resp_call_t *call)
 {
+    const cake__resp_db_t *db = cake__selected_db(cake__session_of(call));
+    const uint64_t now_ms = db->exists && db->mode->read_time != NULL ? db->mode->read_time(call) : call->txn->now_ms;
     cake__reply_array(&call->reply, 2);
-    cake__reply_digits(&call->reply, call->txn->now_ms / 1000);
-    cake__reply_digits(&call->reply, call->txn->now_ms % 1000 * 1000);
+    cake__reply_digits(&call->reply, now_ms / 1000);
+    cake__reply_digits(&call->reply, now_ms % 1000 * 1000);
 }
 
 bool cake__arg_db(cake__resp_call_t *call, cake_slice_t arg, unsigned *db)

@@ -68,6 +68,8 @@ typedef struct cake__mode {
     uint64_t (*count_subscribers)(cake__txn_t *txn, const struct cake__message *message);
     /* Optional. Returns false after an error reply if PING has to fail. */
     bool (*is_serving)(cake__resp_call_t *call);
+    /* Optional. Returns the result of TIME in milliseconds, which is otherwise the time of the command. */
+    uint64_t (*read_time)(const cake__resp_call_t *call);
     /* Optional. Without this function, WAIT waits for the peers of the store. */
     cake__replication_t (*replication)(const cake__resp_db_t *db);
     cake__db_settings_t (*settings)(const cake__resp_db_t *db);

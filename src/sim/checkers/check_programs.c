@@ -85,6 +85,7 @@ static cake_slice_t run_program(search_t *search, const cake__program_t *program
                                          .item = cake__buf_slice(&search->item),
                                          .batch_bytes = 1u << 20,
                                          .is_first = true,
+                                         .wall_ms = cake__wall_ms(search->runner->context.store->env),
                                          .result = &search->result,
                                          .effects = &search->effects};
     const bool has_run = cake__runner_execute(search->runner, &execution) == CAKE__EXECUTED &&
@@ -229,10 +230,12 @@ static void describe_history(search_t *search)
     }
 }
 
-/* A shard ignores the time of a transaction if its own clock is far from that time. */
-static bool depends_on_clocks(const cake__episode_t *episode)
+/* Clocks that differ by more than CAKE__TIME_STEP_MS can set the cluster time back. The margin covers their drift. */
+static bool may_lack_one_time(const cake__episode_t *episode)
 {
-    return episode->compares_clocks && cake__world_has_had_fault(episode->run->trial->world, CAKE__FAULT_CLOCK, 0);
+    const cake__trial_t *trial = episode->run->trial;
+    return episode->compares_clocks && (trial->plan.clock_offset_ms > CAKE__TIME_STEP_MS * 2 / 5 ||
+                                        cake__world_has_had_fault(trial->world, CAKE__FAULT_SKEW, 0));
 }
 
 /* Most programs with an unknown outcome have not run, so the search admits one more of them in each pass. */
@@ -249,7 +252,7 @@ static void check_episode(search_t *search, const cake__episode_t *episode)
         is_explained = complete_order(search, 0, (unsigned)unknowns);
     }
     if (!is_explained && !cake__waive(episode->run->trial, "unchecked-episode", search->runs >= RUNS_MAX) &&
-        !cake__waive(episode->run->trial, "known-time-differs-between-shards", depends_on_clocks(episode)))
+        !cake__waive(episode->run->trial, "unchecked-time", may_lack_one_time(episode)))
         (void)cake__demand_require(episode->run, episode->programs[0].number, false, search->problem);
 }
 

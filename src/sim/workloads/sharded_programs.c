@@ -29,7 +29,7 @@ enum {
     COUNTS_LEASES = 1 << 3,   /* The command must stand alone, because the checker has to interpret its reply. */
     FILLS = 1 << 4,           /* The first program runs this command for each key. */
     READS_ALL = 1 << 5,       /* The last program runs this command for each key. */
-    COMPARES_CLOCKS = 1 << 6, /* The reply shows whether two shards have used the same time. */
+    COMPARES_CLOCKS = 1 << 6, /* The reply shows whether the shards have used one time that never runs backward. */
     LEAVES_TTL = 1 << 7,      /* The key could be evicted afterward. */
 };
 
@@ -60,6 +60,10 @@ static const template_t templates[] = {
     {"c", WRITES | IS_LUA, "if call('GET',$a)==call('GET',$b) then put(call('INCR',$c)) end"},
     {"c", WRITES | IS_LUA, "for i=1,call('INCR',$a)%3 do put(call('INCR',i==1 and $b or $c)) end"},
     {"c", WRITES | IS_LUA, "local t=table.concat(call('TIME')) call('SET',$a,t) put(call('GETSET',$a,$n)==t)"},
+    {"c", WRITES | IS_LUA | COMPARES_CLOCKS,
+     "local t=call('TIME') t=t[1]*1000+t[2]/1000 call('INCR',$a) put(t>=tonumber(call('GETSET','$pw',t) or 0))"},
+    {"c", IS_LUA | COMPARES_CLOCKS,
+     "call('GET',$a) local w,t=call('GET','$pw'),call('TIME') put(t[1]*1000+t[2]/1000>=tonumber(w or 0))"},
     {"c", WRITES | IS_LUA, "local x=math.random(9999) call('SET',$a,x) put(call('INCRBY',$a,$n-x))"},
     {"c", IS_LUA, "put(#call('KEYS','$pc?'))"},
     {"c", WRITES | IS_LUA | COMPARES_CLOCKS,

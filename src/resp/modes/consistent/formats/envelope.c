@@ -26,6 +26,8 @@ void cake__envelope_encode(const cake__envelope_t *envelope, cake__buf_t *out)
         cake__put_varint(out, envelope->begun_ms);
         cake__put_varint(out, envelope->clock_ms);
     }
+    if ((envelope->flags & CAKE__HAS_LEAST_TIME) != 0)
+        cake__put_varint(out, envelope->least_ms);
     if ((envelope->flags & CAKE__SWAPS) != 0) {
         cake__put_varint(out, envelope->new_version);
         cake__put_string(out, envelope->new_owners);
@@ -53,6 +55,7 @@ bool cake__envelope_decode(cake_slice_t bytes, cake__envelope_t *out)
     out->dbs = (uint32_t)cake__get_at_most(&reader, UINT16_MAX);
     out->begun_ms = (out->flags & CAKE__IS_TIMED) != 0 ? cake__get_at_most(&reader, INT64_MAX) : 0;
     out->clock_ms = (out->flags & CAKE__IS_TIMED) != 0 ? cake__get_at_most(&reader, INT64_MAX) : 0;
+    out->least_ms = (out->flags & CAKE__HAS_LEAST_TIME) != 0 ? cake__get_at_most(&reader, INT64_MAX) : 0;
     out->new_version = (out->flags & CAKE__SWAPS) != 0 ? cake__get_at_most(&reader, CAKE__VERSION_MAX - 1) : 0;
     out->new_owners = (out->flags & CAKE__SWAPS) != 0 ? cake__get_string(&reader, SIZE_MAX) : cake__slice(NULL, 0);
     out->sets = cake__get_string(&reader, SIZE_MAX);
@@ -69,6 +72,8 @@ void cake__shard_verdict_encode(const cake__shard_verdict_t *verdict, cake__buf_
                                 verdict->version,     verdict->fence,
                                 verdict->operand};
     put_numbers(numbers, CAKE_COUNT_OF(numbers), out);
+    if ((verdict->notes & CAKE__HAS_TIME) != 0)
+        cake__put_varint(out, verdict->time_ms);
     if ((verdict->notes & CAKE__HAS_ROAMED) != 0)
         cake__put_varint(out, verdict->script_id);
     cake__put_string(out, verdict->data);
@@ -79,7 +84,7 @@ bool cake__shard_verdict_decode(cake_slice_t bytes, cake__shard_verdict_t *out)
 {
     cake__reader_t reader = cake__reader(bytes.data, bytes.len);
     out->refusal = (cake__shard_refusal_t)cake__get_at_most(&reader, CAKE__REFUSED_REMOTE);
-    const uint64_t bits = cake__get_at_most(&reader, 4 * CAKE__IS_LATE - 1);
+    const uint64_t bits = cake__get_at_most(&reader, 4 * CAKE__HAS_NEWER_KEYS - 1);
     out->flag = (bits & 1) != 0;
     out->notes = (unsigned)(bits >> 1);
     out->sharded_dbs = (uint32_t)cake__get_at_most(&reader, UINT16_MAX);
@@ -87,6 +92,7 @@ bool cake__shard_verdict_decode(cake_slice_t bytes, cake__shard_verdict_t *out)
     out->version = cake__get_varint(&reader);
     out->fence = cake__get_varint(&reader);
     out->operand = cake__get_varint(&reader);
+    out->time_ms = (out->notes & CAKE__HAS_TIME) != 0 ? cake__get_at_most(&reader, INT64_MAX) : 0;
     out->script_id = (out->notes & CAKE__HAS_ROAMED) != 0 ? cake__get_varint(&reader) : 0;
     out->data = cake__get_string(&reader, SIZE_MAX);
     out->result = cake__get_rest(&reader);

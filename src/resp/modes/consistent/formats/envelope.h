@@ -87,11 +87,13 @@ typedef enum cake__envelope_flag {
     CAKE__FOLLOWS_WRITES = 1 << 12, /* An item of a node waits for the prepared writes, as a listing does. */
     CAKE__GRANTS_LOCKS = 1 << 13,   /* The sender obeys the member needs_locks of a host's report. */
 
-    /* A leader without CAKE__FEATURE_CROSS_SHARD ignores the next five flags, and rejects the last two. */
+    CAKE__HAS_LEAST_TIME = 1 << 14, /* The encoding includes least_ms. The flag needs CAKE__FEATURE_CLUSTER_TIME. */
+
+    /* Version 0.5.0 may set bit 11, which has no meaning anymore.
+     * A leader without CAKE__FEATURE_CROSS_SHARD ignores the next four flags, and rejects the last two. */
     CAKE__KNOWS_HOSTS = 1 << 8, /* The sender understands notes, and can run a unit that uses several shards. */
     CAKE__HOSTS = 1 << 9,       /* The shard is the host of the unit, and `data` has a transcript (transcript.h). */
     CAKE__RESERVES = 1 << 10,   /* The route reserves the keys of the unit for patience_ms. */
-    CAKE__NEEDS_TIME = 1 << 11, /* The item is refused if clock_ms is too old, instead of running at another time. */
     CAKE__IS_STAGED = 1 << 15,  /* The target has received the value with `checksum` in pieces. */
     CAKE__IS_TIMED = 1 << 16,   /* The encoding includes begun_ms and clock_ms. */
     CAKE__SWAPS = 1 << 17,      /* The vote covers a SWAPDB, and the encoding includes new_version and new_owners. */
@@ -148,6 +150,7 @@ typedef struct cake__envelope {
     uint32_t dbs;            /* `sets` has one cake__bucket_set_t for each database in this mask. */
     uint64_t begun_ms;       /* The route has begun at this Unix time. */
     uint64_t clock_ms;       /* The item runs as of this Unix time, unless it is 0. */
+    uint64_t least_ms;       /* The clients of the sender may have seen this time, so the item must not run earlier. */
     uint64_t new_version;    /* The swapped databases get this version, which no shard has reached yet. */
     cake_slice_t new_owners; /* The swapped databases get these bucket maps. */
     cake_slice_t sets;
@@ -174,7 +177,11 @@ typedef enum cake__verdict_note {
     CAKE__HAS_CALLED = 1 << 1,  /* The result of the host depends on the results of its transcript. */
     CAKE__IS_RESERVED = 1 << 2, /* The key is not locked, but a transaction with a host has reserved it. */
     CAKE__HAS_MESSAGES = 1 << 3, /* The commit of the prepared item will publish messages or keyspace events. */
-    CAKE__IS_LATE = 1 << 4,      /* The item is refused as changed, because its time is too old or too new. */
+
+    /* Only an envelope with CAKE__HAS_LEAST_TIME gets the remaining notes, except from version 0.5.0. */
+    CAKE__IS_UNTIMELY = 1 << 4,    /* The item is refused as locked if its time is ahead, and otherwise as changed. */
+    CAKE__HAS_TIME = 1 << 5,       /* The encoding includes time_ms. */
+    CAKE__HAS_NEWER_KEYS = 1 << 6, /* The item has used a key that has changed after clock_ms. */
 } cake__verdict_note_t;
 
 typedef struct cake__shard_verdict {
@@ -202,6 +209,7 @@ typedef struct cake__shard_verdict {
         uint64_t checksum;   /* A value with this checksum is too large for a dump, so PREPARE is refused as full. */
         uint64_t offset;     /* The piece starts at this offset of the stream. Version 0.4.0 always reports 0. */
     };
+    uint64_t time_ms;   /* The shard has reached this time. */
     uint64_t script_id; /* This script has roamed, unless the ID is 0. A host lists its u16 buckets in `data`. */
     cake_slice_t data;
     cake_slice_t result;

@@ -6,10 +6,9 @@
  *
  *      call         a string with: u8 kind | u8 database | key as a string | arguments
  *      report       varints: the members of cake__host_report_t | call, call, ...
- *      transcript   u8 is_confirmed | call, result as a string, call, result as a string, ...
+ *      transcript   u8 cake__transcript_state_t | call, result as a string, call, result as a string, ...
  *
- * A transcript that is not confirmed may be outdated, and serves only for guesses. In the data of an envelope, the
- * transcript follows its u32 length, and precedes the other shards of DECIDE.
+ * In the data of an envelope, the transcript follows its u32 length, and precedes the other shards of DECIDE.
  *
  * An owner receives its calls as the body of a CAKE__ITEM_CALLS. Its reply is an error, or else a plus sign and the
  * results as strings. The data of the envelope is the u32 number of the calls that are no guesses. If a call fails, the
@@ -21,6 +20,12 @@
 
 #define CAKE__REMOTE_CALLS_MAX 100000u      /* A unit makes at most this many calls. */
 #define CAKE__REMOTE_BYTES_MAX (128u << 20) /* Its calls have at most this many bytes, and so have its results. */
+
+typedef enum cake__transcript_state {
+    CAKE__TRANSCRIPT_DOUBTED, /* The results may be outdated, and serve only for guesses. */
+    CAKE__TRANSCRIPT_CONFIRMED,
+    CAKE__TRANSCRIPT_NEWER, /* The results are confirmed, but a key has changed after the time of the unit. */
+} cake__transcript_state_t;
 
 /* Each comment lists the arguments, and after the arrow the result. */
 typedef enum cake__remote_kind {

@@ -80,12 +80,19 @@ static uint64_t put_memory(const cake__resp_db_t *db, uint64_t resident_bytes, c
     return 0;
 }
 
+static uint64_t read_time(const cake__resp_call_t *call)
+{
+    cake__runner_of(call)->shard_state.invocation.has_read_time = true;
+    return call->txn->now_ms;
+}
+
 /* No dispatcher runs here, so the table has only the functions that commands and scripts need. */
 const cake__mode_t cake__runner_mode = {
     .admit = admit,
     .admit_nested = admit_to_dataset,
     .record_nested = cake__nested_record,
     .count_subscribers = cake__subscriptions_count,
+    .read_time = read_time,
     .settings = report_settings,
     .put_memory = put_memory,
 };

@@ -125,6 +125,18 @@ static bool is_as_known(const cake__runner_t *runner, cake_slice_t key)
            !has_changed(runner, key, version);
 }
 
+/* A key that the unit has changed already has a provisional version, and was checked before that change. */
+static void note_newer_key(cake__runner_t *runner, cake_slice_t key)
+{
+    cake__invocation_t *invocation = &runner->shard_state.invocation;
+    const cake__dataset_t *dataset = runner->direct.dataset;
+    if (invocation->timely_version >= dataset->version || (invocation->verdict.notes & CAKE__HAS_NEWER_KEYS) != 0)
+        return;
+    const cake__object_t *object = cake__dataset_find(dataset, runner->direct.db, key);
+    if ((object == NULL || object->version <= dataset->version) && has_changed(runner, key, invocation->timely_version))
+        invocation->verdict.notes |= CAKE__HAS_NEWER_KEYS;
+}
+
 /* A command looks up its key several times, and a script often uses one key repeatedly. */
 static void record_key(cake__runner_t *runner, cake_slice_t key)
 {
@@ -175,10 +187,12 @@ static void update_reservations(cake__runner_t *runner)
     const cake__invocation_t *invocation = &shard_state->invocation;
     const bool is_asked = (invocation->envelope.flags & CAKE__RESERVES) != 0;
     const bool is_accepted = runner->context.txn.err == 0;
+    const bool continues =
+        invocation->verdict.refusal == CAKE__REFUSED_REMOTE ||
+        ((invocation->envelope.flags & CAKE__HOSTS) != 0 && (invocation->verdict.notes & CAKE__IS_UNTIMELY) != 0);
     if (is_accepted && !(is_asked && invocation->has_calls)) {
         cake__reservations_end(&shard_state->reservations, invocation->claimant.ticket);
-    } else if (is_accepted || (invocation->verdict.refusal == CAKE__REFUSED_REMOTE &&
-                               (is_asked || shard_state->host.report.has_writes))) {
+    } else if (is_accepted || (continues && (is_asked || shard_state->host.report.has_writes))) {
         const uint64_t expires_ns = reservation_deadline_ns(runner);
         for (cake__reader_t keys = cake__reader(invocation->keys.data, invocation->keys.len);
              cake__reader_left(&keys) > 0 && keys.err == 0;) {
@@ -246,6 +260,8 @@ static bool check_key(cake__runner_t *runner, cake_slice_t key)
     if (invocation->envelope.verb == CAKE__VERB_PREPARE ||
         (invocation->envelope.flags & (CAKE__HOSTS | CAKE__RESERVES)) != 0)
         record_key(runner, key);
+    if (invocation->has_shared_time)
+        note_newer_key(runner, key);
     shard_state->host.has_local_use = true;
     invocation->is_unchanged = invocation->is_unchanged && is_as_known(runner, key);
     return runner->context.txn.err == 0;
@@ -578,7 +594,7 @@ void cake__guard_begin_unit(cake__runner_t *runner)
         runner->direct.random_state = cake__mix64(invocation->envelope.route + runner->shard_state.number) | 1;
     if ((invocation->envelope.flags & CAKE__HOSTS) != 0)
         cake__host_begin_unit(runner);
-    invocation->has_crossed = runner->direct.has_shared_cursors = false;
+    invocation->has_crossed = invocation->has_read_time = runner->direct.has_shared_cursors = false;
     invocation->is_unchanged = invocation->envelope.verb == CAKE__VERB_RUN && invocation->envelope.known_version != 0 &&
                                invocation->envelope.known_version <= runner->direct.dataset->version;
     invocation->slot = CAKE__MANY_SLOTS;
@@ -669,6 +685,7 @@ int cake__guard_end_unit(cake__runner_t *runner, bool is_vetoed)
     if (runner->context.txn.err == 0 && exceeds_limits(runner))
         (void)cake__refuse(runner, CAKE__REFUSED_FULL);
     check_shared_locks(runner);
+    cake__shared_time_end_unit(runner);
     /* A read that has effects has deleted an expired key. */
     invocation->verdict.is_unchanged = invocation->is_unchanged && runner->context.txn.err == 0 &&
                                        runner->direct.effects.bytes.len == runner->direct.command_start;

@@ -99,9 +99,14 @@ static cake_slice_t predict(cake__host_run_t *host, cake_slice_t call)
     return chosen->result;
 }
 
+static cake__transcript_state_t transcript_state(const cake__host_run_t *host)
+{
+    return host->transcript.len == 0 ? CAKE__TRANSCRIPT_DOUBTED : *(const uint8_t *)host->transcript.data;
+}
+
 static bool is_confirmed(const cake__host_run_t *host)
 {
-    return host->transcript.len > 0 && *(const uint8_t *)host->transcript.data != 0;
+    return transcript_state(host) != CAKE__TRANSCRIPT_DOUBTED;
 }
 
 static bool has_room_for_call(cake__runner_t *runner)
@@ -406,6 +411,9 @@ void cake__host_begin_unit(cake__runner_t *runner)
     host->report = (cake__host_report_t){.clock_ms = runner->context.txn.now_ms};
     host->call_count = host->diverged_count = host->cutoff_ns = 0;
     host->is_killed = host->had_copies = host->has_local_use = false;
+    if (transcript_state(host) == CAKE__TRANSCRIPT_NEWER && runner->knows_time &&
+        (runner->shard_state.invocation.envelope.flags & CAKE__HAS_LEAST_TIME) != 0)
+        runner->shard_state.invocation.verdict.notes |= CAKE__HAS_NEWER_KEYS;
 }
 
 static void add_bucket(cake__buf_t *buckets, cake_slice_t key)

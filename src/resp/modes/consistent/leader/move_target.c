@@ -114,6 +114,7 @@ static void take_buckets(cake__runner_t *runner, bool has_deletions)
     const cake__envelope_t *envelope = &shard_state->invocation.envelope;
     cake__stored_state_t state = shard_state->stored;
     uint8_t arrival[CAKE__ARRIVAL_BYTES];
+    cake__expiries_note_arrival(runner);
     cake__note_arrival(&state, runner->direct.dataset->version + 1, has_deletions ? 0 : 1u << shard_state->inflow.db);
     cake__store_le(arrival, envelope->peer, sizeof(uint16_t));
     cake__store_le(arrival + sizeof(uint16_t), envelope->source_number, sizeof(uint64_t));

@@ -539,7 +539,7 @@ static void begin_request(cake__runner_t *runner, const cake__execution_t *execu
     runner->first_version = 0;
     runner->entry_bytes = ENTRY_BATCHES * execution->batch_bytes;
     context->phase.now_ns = cake__now_ns(context->store->env);
-    runner->wall_ms = execution->is_on_replica ? execution->wall_ms : cake__wall_ms(context->store->env);
+    cake__shared_time_begin(runner, execution);
     cake__runner_measure_clones(runner);
     cake__runner_load_settings(runner);
 }
@@ -681,6 +681,8 @@ cake__execution_outcome_t cake__runner_execute(cake__runner_t *runner, const cak
     runner->meta_checksum = runner->direct.dataset->dbs[CAKE__DATASET_META]->checksum;
     if (!cake__invocation_begin(runner, execution->item, &item))
         return CAKE__EXECUTED;
+    if (runner->direct.guard != NULL)
+        cake__recent_versions_note(&runner->shard_state.recent, runner->wall_ms, runner->direct.dataset->version);
     cake__dataset_pin(runner->direct.dataset, execution->item);
     const bool hosts = (runner->shard_state.invocation.envelope.flags & CAKE__HOSTS) != 0;
     const size_t bytes = item.body.len + (hosts ? runner->shard_state.host.transcript.len : 0);

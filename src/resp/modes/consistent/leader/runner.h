@@ -65,7 +65,9 @@ typedef struct cake__runner {
     bool is_on_worker;
     bool is_on_replica;      /* Nothing may change, so an item that would have effects is postponed. */
     bool is_split;           /* The group is split, so keys expire, but nothing else may change. */
-    uint64_t wall_ms;        /* The current request has begun at this time of the wall clock. */
+    bool knows_time;         /* The leader has the cluster time. */
+    uint64_t request_ms;     /* The current request has begun at this time. */
+    uint64_t wall_ms;        /* The current item runs at this time, which may be a little later (shared_time.c). */
     size_t work;             /* The current request has used this much of the budget of the event loop thread. */
     size_t given_budget;     /* The current unit has started with this budget. */
     uint64_t first_version;  /* The current history starts at this version (history.c), or 0. */

@@ -118,6 +118,7 @@ void cake__invocation_end(cake__runner_t *runner, uint64_t number, cake__buf_t *
         cake__bucket_maps_encode(&shard_state->maps, &invocation->data);
     if (invocation->data.err != 0 && verdict->refusal == CAKE__ACCEPTED)
         verdict->refusal = CAKE__REFUSED_FAILED;
+    cake__shared_time_report(runner);
     if ((invocation->envelope.flags & CAKE__KNOWS_HOSTS) == 0)
         verdict->notes = 0;
     verdict->sharded_dbs = shard_state->sharded_dbs;

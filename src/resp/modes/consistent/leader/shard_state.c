@@ -270,7 +270,7 @@ static void clear_shard_state(cake__shard_state_t *shard_state)
     cake__size_scan_reset(shard_state);
     cake__buf_free(&shard_state->reports);
     cake__reservations_clear(&shard_state->reservations);
-    cake__expiries_reset(shard_state, 0);
+    cake__shared_time_forget(shard_state, 0);
     shard_state->inflow.id = shard_state->order.id = 0;
 }
 
@@ -303,7 +303,7 @@ void cake__shard_state_enter(cake__runner_t *runner, uint64_t term)
     shard_state->term = term;
     shard_state->version = shard_state->dataset->version;
     cake__shard_state_raise_commit_versions(shard_state);
-    cake__expiries_reset(shard_state, runner->wall_ms);
+    cake__shared_time_forget(shard_state, runner->wall_ms);
     cake__shard_state_read_records(runner);
     runner->context.txn.err = 0;
     cake__raw_scan(&runner->context.txn, &(cake__range_t){.prefix = cake__slice_str(CAKE__PREPARED_RECORDS)},

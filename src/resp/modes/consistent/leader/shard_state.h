@@ -30,6 +30,7 @@
 #include "resp/modes/consistent/formats/plan.h"
 #include "resp/modes/consistent/formats/swaps.h"
 #include "resp/modes/consistent/leader/host.h"
+#include "resp/modes/consistent/leader/recent_versions.h"
 #include "resp/modes/consistent/leader/reservations.h"
 #include "resp/modes/consistent/leader/transfer.h"
 #include "types/engine/direct.h"
@@ -44,6 +45,7 @@
 
 #define CAKE__MOVE_SILENCE_MS 5000u /* A leader abandons a move whose mover has been silent for this long. */
 
+struct cake__execution;
 struct cake__runner;
 
 typedef enum cake__lock_kind { CAKE__LOCKS_KEYS, CAKE__LOCKS_SHARD, CAKE__LOCKS_BUCKETS } cake__lock_kind_t;
@@ -146,7 +148,10 @@ typedef struct cake__invocation {
     bool may_cross;   /* The client's node can run a unit that uses several shards. */
     bool has_calls;   /* The item is a CAKE__ITEM_CALLS. */
     bool has_shared_time;
-    bool may_write; /* The current command may change its keys. */
+    uint64_t
+        timely_version; /* With a shared time, a key that has changed after this version is newer than that time. */
+    bool has_read_time; /* The current unit has run the command TIME. */
+    bool may_write;     /* The current command may change its keys. */
     cake__claimant_t claimant;
     cake_slice_t script; /* The current script has this text, digest or name. SORT has none. */
     bool is_unchanged;   /* No key of the unit has changed since envelope.known_version. */
@@ -185,6 +190,7 @@ typedef struct cake__shard_state {
     cake__reservations_t reservations;
     cake__transfers_t transfers;
     cake__expiries_t expiries;
+    cake__recent_versions_t recent;
     /* A prepared write gives its keys the version of its preparation, so a key can change without reaching the current
      * version. No such write to the keys with one hash has been applied after the version in their element. */
     uint64_t commit_versions[CAKE__COMMIT_VERSIONS];
@@ -297,14 +303,23 @@ static inline bool cake__decline(struct cake__runner *runner, cake__shard_refusa
 }
 
 /* shared_time.c */
-/* Determines the age of the envelope's transaction, and makes its time the current one until the next function. */
+/* Sets the time of a request. */
+void cake__shared_time_begin(struct cake__runner *runner, const struct cake__execution *execution);
+/* Determines the age of the envelope's transaction, and uses its time until cake__shared_time_leave. */
 void cake__shared_time_adopt(struct cake__runner *runner);
-/* Returns false after a refusal if the item needs its time, which the shard has not adopted because of its age. */
+/* Returns false after a refusal if the time of the envelope is ahead, or is too old. */
 bool cake__shared_time_admit(struct cake__runner *runner);
-/* Refuses the envelope if its time has expired a key or field that is still alive by the clock of this shard. */
+/* Refuses the envelope if its time has expired a key or field that is still alive by the time of this shard. */
 void cake__shared_time_check_expiry(struct cake__runner *runner, uint64_t expires_ms);
+/* Refuses the envelope if its unit has read TIME, and has used a key that is newer. */
+void cake__shared_time_end_unit(struct cake__runner *runner);
+/* Adds the time of the shard to the verdict. */
+void cake__shared_time_report(struct cake__runner *runner);
 void cake__shared_time_leave(struct cake__runner *runner);
-void cake__expiries_reset(cake__shard_state_t *shard_state, uint64_t now_ms);
+/* Notes that any key may have changed or expired until this time, for example under an earlier leader. */
+void cake__shared_time_forget(cake__shard_state_t *shard_state, uint64_t now_ms);
+/* Notes that the source of a move may have expired any key until now. */
+void cake__expiries_note_arrival(struct cake__runner *runner);
 /* The next two functions refer to a key of the current database, and to the current time. */
 void cake__expiries_note(struct cake__runner *runner, cake_slice_t key);
 bool cake__has_expired_later(const struct cake__runner *runner, cake_slice_t key);

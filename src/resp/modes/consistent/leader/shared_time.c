@@ -1,21 +1,21 @@
-/* shared_time.c lets all shards of a transaction use one clock reading, for TTLs, expiry and TIME.
+/* shared_time.c lets all shards of a transaction use one reading of the cluster time, for TTLs, expiry and TIME.
  *
- * That reading is a little older than the leader's clock, so the leader may already have deleted a key that was alive
- * at that time. Two keys expire at 100, the transaction has the time 99, and only the first shard has reached 100: the
- * transaction would see just the second key. The leader therefore remembers when it has expired which key, and refuses
- * the transaction, which starts again with a newer time.
+ * A shard waits for a time that is ahead of its own. Otherwise, a second client could get a lock that is still held.
  *
- * A shard cannot tell a delayed envelope from a clock that is behind. It therefore refuses a reading that is too old,
- * until the coordinator has ruled out a delay.
+ * The reading is normally a little old, so the leader may already have deleted a key that was alive at that time. Two
+ * keys expire at 100, the transaction has the time 99, and only the first shard has reached 100: the transaction would
+ * see just the second key. The leader therefore remembers when it has expired which key, and refuses the transaction,
+ * which starts again with a newer time. A unit that has read TIME also starts again if any of its keys is newer than
+ * that time, because the key could contain a later result of TIME.
  *
- * A reading that is ahead must expire nothing early, or a second client could get a lock that is still held. If the key
- * is about to expire anyway, the transaction waits. Otherwise, it starts again, and the shard uses its own clock. */
+ * During an upgrade, or before a restarted node has learned the cluster time, the reading and the shard's time may come
+ * from different clocks. The shard then ignores a distant reading, and waits only for expiries. */
 #include "resp/modes/consistent/leader/runner.h"
 
-#define SKEW_MAX_MS 1000u /* A shard ignores the time of a node whose clock differs more, which protects its keys. */
-#define AWAITED_MS  50u   /* A transaction waits this long for an expiry, so that all shards keep its time. */
-#define SETS        2048u
-#define WAYS        32u
+#define PRECISION_MS 5u    /* A shard adopts a time that is this close, because heartbeats cannot show such an error. */
+#define SKEW_MAX_MS  1000u /* A reading is far if it differs more from the time at which its route can have begun. */
+#define SETS         2048u
+#define WAYS         32u
 
 /* A set has the latest expiries of the keys whose hashes select it. A displaced expiry refuses all missing keys of its
  * set. The sets are large, because a script that creates thousands of keys would otherwise meet such a set in every
@@ -29,6 +29,57 @@ typedef struct cake__expiry_set {
     unsigned oldest;
 } cake__expiry_set_t;
 
+/* ---- The time of an item ----------------------------------------------------------------------------------------- */
+
+static void set_time(cake__runner_t *runner, uint64_t now_ms)
+{
+    runner->wall_ms = now_ms;
+    runner->context.txn.now_ms = now_ms - runner->context.txn.clock_lag_ms;
+}
+
+/* The time of the previous request may have been adopted. */
+void cake__shared_time_begin(cake__runner_t *runner, const cake__execution_t *execution)
+{
+    const uint64_t previous_ms = runner->wall_ms;
+    runner->knows_time = execution->knows_time;
+    runner->wall_ms = runner->request_ms = execution->wall_ms;
+    if (previous_ms > runner->wall_ms + SKEW_MAX_MS)
+        cake__shared_time_forget(&runner->shard_state, runner->wall_ms);
+    else if (previous_ms > runner->wall_ms && previous_ms <= runner->wall_ms + PRECISION_MS)
+        runner->wall_ms = previous_ms;
+}
+
+static bool has_cluster_time(const cake__runner_t *runner)
+{
+    return (runner->shard_state.invocation.envelope.flags & CAKE__HAS_LEAST_TIME) != 0 &&
+           (runner->knows_time || runner->is_on_replica);
+}
+
+static bool is_too_old(const cake__runner_t *runner)
+{
+    const cake__envelope_t *envelope = &runner->shard_state.invocation.envelope;
+    return runner->wall_ms > envelope->clock_ms + envelope->waited_ms + SKEW_MAX_MS;
+}
+
+/* Returns the earliest time at which the item may run. */
+static uint64_t find_start(const cake__runner_t *runner)
+{
+    const cake__invocation_t *invocation = &runner->shard_state.invocation;
+    if (!has_cluster_time(runner))
+        return 0;
+    return cake__max_u64(cake__time_after(runner->wall_ms, invocation->envelope.least_ms),
+                         invocation->has_shared_time ? invocation->envelope.clock_ms : 0);
+}
+
+/* The fields of a hash may keep expiring, so a route that has waited long ignores a reading that is ahead. */
+static bool is_near(const cake__runner_t *runner)
+{
+    const cake__envelope_t *envelope = &runner->shard_state.invocation.envelope;
+    const uint64_t lead_ms = envelope->waited_ms < SKEW_MAX_MS ? SKEW_MAX_MS : 0;
+    return envelope->clock_ms <= runner->wall_ms + lead_ms && !is_too_old(runner);
+}
+
+/* A follower only estimates the leader's time, and cannot expire a key. */
 void cake__shared_time_adopt(cake__runner_t *runner)
 {
     cake__invocation_t *invocation = &runner->shard_state.invocation;
@@ -38,51 +89,76 @@ void cake__shared_time_adopt(cake__runner_t *runner)
         envelope->begun_ms <= begun_ms + SKEW_MAX_MS && begun_ms <= envelope->begun_ms + SKEW_MAX_MS;
     invocation->claimant =
         (cake__claimant_t){envelope->route, has_close_clock ? envelope->begun_ms : begun_ms, envelope->waited_ms};
-    const uint64_t lead_ms = (envelope->flags & CAKE__NEEDS_TIME) != 0 ? SKEW_MAX_MS : 0;
     invocation->has_shared_time = envelope->clock_ms != 0 && runner->context.txn.clock_lag_ms == 0 &&
-                                  envelope->clock_ms <= runner->wall_ms + lead_ms &&
-                                  begun_ms <= envelope->clock_ms + SKEW_MAX_MS;
-    if (invocation->has_shared_time)
-        runner->context.txn.now_ms = envelope->clock_ms;
+                                  (has_cluster_time(runner) || is_near(runner));
+    const uint64_t start_ms = find_start(runner);
+    if (start_ms > runner->wall_ms && (start_ms <= runner->request_ms + PRECISION_MS || runner->is_on_replica))
+        set_time(runner, start_ms);
+    invocation->timely_version = UINT64_MAX;
+    if (!invocation->has_shared_time)
+        return;
+    runner->context.txn.now_ms = envelope->clock_ms;
+    if (has_cluster_time(runner))
+        invocation->timely_version = cake__recent_versions_find(&runner->shard_state.recent, envelope->clock_ms);
 }
 
-static bool refuse_time(cake__runner_t *runner)
+static bool refuse_time(cake__runner_t *runner, cake__shard_refusal_t refusal)
 {
-    runner->shard_state.invocation.verdict.notes |= CAKE__IS_LATE;
-    return cake__refuse(runner, CAKE__REFUSED_CHANGED);
+    runner->shard_state.invocation.verdict.notes |= has_cluster_time(runner) ? CAKE__IS_UNTIMELY : 0;
+    return cake__refuse(runner, refusal);
 }
 
+/* A reading that is too old may come from a node whose monotonic clock has stood still. */
 bool cake__shared_time_admit(cake__runner_t *runner)
 {
-    const cake__envelope_t *envelope = &runner->shard_state.invocation.envelope;
-    if ((envelope->flags & CAKE__NEEDS_TIME) == 0 || envelope->clock_ms == 0 ||
-        runner->wall_ms <= envelope->clock_ms + envelope->waited_ms + SKEW_MAX_MS)
-        return true;
-    return refuse_time(runner);
+    if (find_start(runner) > runner->wall_ms)
+        return refuse_time(runner, CAKE__REFUSED_LOCKED);
+    return !runner->shard_state.invocation.has_shared_time || !is_too_old(runner) ||
+           refuse_time(runner, CAKE__REFUSED_CHANGED);
 }
 
-/* The transaction stops waiting after a second, because the fields of a hash may keep expiring. */
 void cake__shared_time_check_expiry(cake__runner_t *runner, uint64_t expires_ms)
 {
-    if (!runner->shard_state.invocation.has_shared_time || expires_ms <= runner->wall_ms)
-        return;
-    if (expires_ms <= runner->wall_ms + AWAITED_MS && runner->shard_state.invocation.envelope.waited_ms < SKEW_MAX_MS)
+    if (runner->shard_state.invocation.has_shared_time && expires_ms > runner->wall_ms)
         (void)cake__refuse(runner, CAKE__REFUSED_LOCKED);
-    else
-        (void)refuse_time(runner);
+}
+
+void cake__shared_time_end_unit(cake__runner_t *runner)
+{
+    const cake__invocation_t *invocation = &runner->shard_state.invocation;
+    if (invocation->has_read_time && runner->context.txn.err == 0 &&
+        (invocation->verdict.notes & CAKE__HAS_NEWER_KEYS) != 0)
+        (void)refuse_time(runner, CAKE__REFUSED_CHANGED);
+}
+
+void cake__shared_time_report(cake__runner_t *runner)
+{
+    cake__invocation_t *invocation = &runner->shard_state.invocation;
+    if (!has_cluster_time(runner))
+        return;
+    invocation->verdict.notes |= CAKE__HAS_TIME;
+    invocation->verdict.time_ms = runner->wall_ms;
 }
 
 void cake__shared_time_leave(cake__runner_t *runner)
 {
     runner->shard_state.invocation.has_shared_time = false;
-    runner->context.txn.now_ms = runner->wall_ms - runner->context.txn.clock_lag_ms;
+    set_time(runner, runner->wall_ms);
 }
 
-/* An earlier leader may have expired any key. */
-void cake__expiries_reset(cake__shard_state_t *shard_state, uint64_t now_ms)
+/* ---- Recent expiries --------------------------------------------------------------------------------------------- */
+
+void cake__shared_time_forget(cake__shard_state_t *shard_state, uint64_t now_ms)
 {
+    cake__recent_versions_reset(&shard_state->recent, now_ms);
     cake__free(shard_state->maps.alloc, shard_state->expiries.sets);
     shard_state->expiries = (cake__expiries_t){.unknown_ms = now_ms, .latest_ms = now_ms};
+}
+
+void cake__expiries_note_arrival(cake__runner_t *runner)
+{
+    cake__expiries_t *expiries = &runner->shard_state.expiries;
+    expiries->unknown_ms = expiries->latest_ms = cake__max_u64(expiries->latest_ms, runner->wall_ms);
 }
 
 void cake__expiries_note(cake__runner_t *runner, cake_slice_t key)
@@ -104,10 +180,9 @@ void cake__expiries_note(cake__runner_t *runner, cake_slice_t key)
     set->oldest = (set->oldest + 1) % WAYS;
 }
 
-/* A time beyond the tolerance comes from a clock that has been set back since. */
 static bool is_later(const cake__runner_t *runner, uint64_t expired_ms)
 {
-    return expired_ms > runner->context.txn.now_ms && expired_ms <= runner->wall_ms + SKEW_MAX_MS;
+    return expired_ms > runner->context.txn.now_ms;
 }
 
 bool cake__has_expired_later(const cake__runner_t *runner, cake_slice_t key)

@@ -1,5 +1,145 @@
-/* These tests check that all shards of a transaction use the same time. */
+/* These tests check the cluster time, and that all shards of a transaction use the same reading of it. */
+#include "group/peers.h"
 #include "resp/modes/consistent/cross_shard_test.h"
+
+#define READ_TIME "local t=R('TIME') t=t[1]*1000+t[2]/1000 "
+
+static void shift_clock(fixture_t *fixture, int id, int64_t by_ms)
+{
+    cake__host_jump_clock(fixture->site.test.voting.cluster.members[id].host, by_ms);
+}
+
+/* Moves the time of one node, as an error of its estimate would. The next heartbeats repair that error. */
+static void shift_time(fixture_t *fixture, int id, int64_t by_ms)
+{
+    cake__cluster_time_t *time = &consistent_of(&fixture->site, id)->groups->peers->time;
+    time->goal_ms = time->epoch_ms += by_ms;
+    time->latest_ms = 0;
+}
+
+static int64_t error_of(fixture_t *fixture, int id)
+{
+    return (int64_t)cake__cluster_time_ms(consistent_of(&fixture->site, id)->groups) -
+           (int64_t)cake__world_wall_ms(fixture->site.test.voting.cluster.world);
+}
+
+static void assert_command(fixture_t *fixture, const char *name, test_key_t key, const char *rest, const char *reply)
+{
+    test_pipeline_t *pipeline = new_pipeline(&fixture->site);
+    queue_command(pipeline, "%s %s %s", name, key.text, rest);
+    assert_replies(&fixture->site, pipeline, reply);
+}
+
+/* ---- The cluster time -------------------------------------------------------------------------------------------- */
+
+static void one_wrong_clock_changes_no_time(void **state)
+{
+    static const int64_t errors_ms[] = {900, -900, 30000, -30000, 3600000, -3600000};
+    fixture_t fixture;
+    open_fixture(&fixture);
+    for (size_t i = 0; i < CAKE_COUNT_OF(errors_ms); i++) {
+        shift_clock(&fixture, 1 + (int)(i % NODES), errors_ms[i]);
+        for (unsigned step = 0; step < 20; step++, wait_ms(&fixture.site.test, 50)) {
+            for (int id = 1; id <= NODES; id++)
+                assert_true(llabs(error_of(&fixture, id)) <= 3);
+        }
+        shift_clock(&fixture, 1 + (int)(i % NODES), -errors_ms[i]);
+        wait_ms(&fixture.site.test, 1000);
+    }
+    test_close(&fixture.site.test);
+}
+
+static void the_time_follows_the_majority_without_running_backward(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    cake_groups_t *groups = consistent_of(&fixture.site, 1)->groups;
+    shift_clock(&fixture, 2, 2000);
+    shift_clock(&fixture, 3, 2000);
+    wait_ms(&fixture.site.test, 500);
+    assert_in_range(error_of(&fixture, 1), 1990, 2010);
+    shift_clock(&fixture, 2, -2000);
+    for (uint64_t step = 0, last_ms = cake__cluster_time_ms(groups); step < 50; step++) {
+        wait_ms(&fixture.site.test, 100);
+        assert_in_range(cake__cluster_time_ms(groups), last_ms + 40, last_ms + 110);
+        last_ms = cake__cluster_time_ms(groups);
+    }
+    assert_int_equal(error_of(&fixture, 1), 0);
+
+    shift_clock(&fixture, 1, -20000);
+    shift_clock(&fixture, 2, -20000);
+    wait_ms(&fixture.site.test, 500);
+    assert_true(llabs(error_of(&fixture, 3) + 20000) <= 10);
+    test_close(&fixture.site.test);
+}
+
+static void clocks_without_a_majority_change_no_time(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    shift_clock(&fixture, 2, 3600000);
+    shift_clock(&fixture, 3, 7200000);
+    wait_ms(&fixture.site.test, 1000);
+    for (int id = 1; id <= NODES; id++)
+        assert_true(llabs(error_of(&fixture, id)) <= 3);
+    test_close(&fixture.site.test);
+}
+
+/* Node 2 forgets the time and the clock of node 3, as after a restart while that node is down. */
+static void a_node_that_lacks_a_voter_follows_the_other_timekeepers(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    cake_groups_t *groups = consistent_of(&fixture.site, 2)->groups;
+    cake__host_pause(fixture.site.test.voting.cluster.members[3].host);
+    shift_clock(&fixture, 2, -900);
+    wait_ms(&fixture.site.test, 500);
+    cake__group_peer_find(groups, 3)->clock = (cake__peer_clock_t){CAKE__CLOCK_UNKNOWN};
+    groups->peers->time = (cake__cluster_time_t){0};
+    wait_ms(&fixture.site.test, 500);
+    assert_true(llabs(error_of(&fixture, 2)) <= 5);
+    cake__host_resume(fixture.site.test.voting.cluster.members[3].host);
+    test_close(&fixture.site.test);
+}
+
+static void a_node_without_a_replica_follows_the_timekeepers(void **state)
+{
+    fixture_t fixture = {0};
+    open_with_two_replicas(&fixture.site);
+    consistent_of(&fixture.site, 3)->groups->peers->time = (cake__cluster_time_t){0};
+    shift_clock(&fixture, 3, 900);
+    wait_ms(&fixture.site.test, 500);
+    assert_false(consistent_of(&fixture.site, 3)->groups->peers->time.is_timekeeper);
+    assert_true(llabs(error_of(&fixture, 3)) <= 5);
+    shift_clock(&fixture, 1, 2000);
+    shift_clock(&fixture, 2, 2000);
+    wait_ms(&fixture.site.test, 1000);
+    assert_in_range(error_of(&fixture, 3), 1990, 2010);
+    test_close(&fixture.site.test);
+}
+
+static void a_leader_starts_no_earlier_than_its_predecessor(void **state)
+{
+    fixture_t fixture = {0};
+    open_led_site(&fixture.site);
+    assert_reply(&fixture.site, 1, "SET a 1 PX 60000\r\n", "+OK\r\n");
+    const uint64_t written_ms = consistent_of(&fixture.site, 1)->home.runner->wall_ms;
+    wait_ms(&fixture.site.test, 50); /* No heartbeat is in flight afterward. */
+    for (int id = 1; id <= NODES; id++) {
+        shift_clock(&fixture, id, -4000);
+        shift_time(&fixture, id, -4000);
+        CAKE__GROUP_PEERS_FOR_EACH(peer, consistent_of(&fixture.site, id)->groups)
+        peer->clock.epoch =
+            (cake__epoch_range_t){peer->clock.epoch.earliest_ms - 4000, peer->clock.epoch.latest_ms - 4000};
+    }
+    lead_from(&fixture.site, 2);
+    assert_reply(&fixture.site, 2, "INCR a\r\n", ":2\r\n");
+    assert_in_range(cake__cluster_time_ms(consistent_of(&fixture.site, 2)->groups), 0, written_ms - 1);
+    assert_int_equal(consistent_of(&fixture.site, 2)->home.runner->wall_ms, written_ms);
+    test_close(&fixture.site.test);
+}
+
+/* ---- Transactions ------------------------------------------------------------------------------------------------ */
 
 static void all_shards_use_the_same_time(void **state)
 {
@@ -34,20 +174,72 @@ static void a_clock_that_is_ahead_does_not_fail_a_script(void **state)
 {
     fixture_t fixture;
     open_fixture(&fixture);
-    cake__host_jump_clock(fixture.site.test.voting.cluster.members[3].host, 1500);
-    assert_script(&fixture, "R('INCR',own) return R('INCR',far)", ":1;");
-    assert_in_range(fixture.rounds, 2, 3);
+    move_nodes_apart(&fixture.site);
+    shift_clock(&fixture, 3, 2000);
+    assert_script(&fixture, "R('INCR',own) R('INCR',own) return R('SET',other,R('XADD',far,'*','a',1))", "+OK;");
+    assert_script(&fixture, "return R('GET',other)==R('XRANGE',far,'-','+')[1][1]", ":1;");
     close_fixture(&fixture);
 }
 
-static cake__shard_refusal_t read_as_of(fixture_t *fixture, test_key_t key, int64_t from_now_ms)
+/* Another client stores a later time in a key of the owner or of the host, after the script has read its own time. */
+static void a_script_reads_no_write_from_its_future(void **state)
+{
+    for (int id = 2; id <= 3; id++) {
+        fixture_t fixture;
+        direct_write_t write;
+        open_fixture(&fixture);
+        move_nodes_apart(&fixture.site);
+        test_pipeline_t *pipeline =
+            start_script(&fixture, READ_TIME "R('INCR',other) return t>=math.max(R('GET',far) or 0,R('GET',own) or 0)");
+        while (pipeline->route == NULL || pipeline->route->hosting.rounds == 0)
+            wait_ms(&fixture.site.test, 1);
+        char command[48];
+        (void)snprintf(command, sizeof command, "SET %s", id == 2 ? fixture.own.text : fixture.far.text);
+        test_key_t value;
+        (void)snprintf(value.text, sizeof value.text, "%llu",
+                       (unsigned long long)cake__cluster_time_ms(consistent_of(&fixture.site, id)->groups));
+        start_direct_write(&fixture, &write, id, command, value);
+        finish(&fixture, pipeline, ":1;");
+        close_fixture(&fixture);
+    }
+}
+
+static void a_shard_waits_for_a_time_that_a_client_may_have_seen(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    shift_time(&fixture, 2, 40);
+    assert_command(&fixture, "INCR", fixture.own, "", ":1;");
+    const uint64_t seen_ms = shard_led_by(&fixture.site, 2, 2)->runner->wall_ms;
+    assert_command(&fixture, "INCR", fixture.other, "", ":1;");
+    assert_true(shard_led_by(&fixture.site, 3, 3)->runner->wall_ms >= seen_ms);
+    close_fixture(&fixture);
+}
+
+static cake__shard_refusal_t read_at(fixture_t *fixture, test_key_t key, int64_t from_now_ms, unsigned flags)
 {
     char command[64];
     const uint64_t now_ms = cake__wall_ms(consistent_of(&fixture->site, 1)->store->env);
-    const cake__envelope_t envelope = {CAKE__VERB_RUN, CAKE__IS_TIMED, .begun_ms = now_ms,
+    const cake__envelope_t envelope = {CAKE__VERB_RUN, CAKE__IS_TIMED | flags, .begun_ms = now_ms,
                                        .clock_ms = now_ms + (uint64_t)from_now_ms};
     (void)snprintf(command, sizeof command, "GET %s\r\n", key.text);
     return call_shard(&fixture->site, shard_led_by(&fixture->site, 3, 1), envelope, command).refusal;
+}
+
+static void a_shard_neither_adopts_nor_ignores_a_distant_cluster_time(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    assert_int_equal(read_at(&fixture, fixture.far, 0, CAKE__HAS_LEAST_TIME), CAKE__ACCEPTED);
+    assert_int_equal(read_at(&fixture, fixture.far, 100, CAKE__HAS_LEAST_TIME), CAKE__REFUSED_LOCKED);
+    assert_int_equal(read_at(&fixture, fixture.far, -2000, CAKE__HAS_LEAST_TIME), CAKE__REFUSED_CHANGED);
+    close_fixture(&fixture);
+}
+
+/* The envelope is that of version 0.5.0. */
+static cake__shard_refusal_t read_as_of(fixture_t *fixture, test_key_t key, int64_t from_now_ms)
+{
+    return read_at(fixture, key, from_now_ms, 0);
 }
 
 static void a_shard_refuses_a_time_before_an_expiry_and_ignores_a_wrong_clock(void **state)
@@ -65,21 +257,18 @@ static void a_shard_refuses_a_time_before_an_expiry_and_ignores_a_wrong_clock(vo
     close_fixture(&fixture);
 }
 
-/* The client of the lock uses the time of node 3, and the reader that of node 1. */
 static void a_clock_that_is_ahead_expires_no_lock_early(void **state)
 {
     fixture_t fixture;
     open_fixture(&fixture);
-    cake__host_jump_clock(fixture.site.test.voting.cluster.members[1].host, 900);
-    for (unsigned ttl_ms = 30; ttl_ms <= 850; ttl_ms += 820) {
-        test_pipeline_t *pipeline = new_pipeline(&fixture.site);
-        queue_command(pipeline, "SET %s held PX %u", fixture.far.text, ttl_ms);
-        assert_replies(&fixture.site, pipeline, "+OK;");
-        queue_command(pipeline = new_pipeline(&fixture.site), "MGET %s %s", fixture.far.text, fixture.own.text);
-        const uint64_t waited_ms = finish_pipeline(&fixture.site, pipeline);
-        assert_true(ttl_ms == 850 || waited_ms >= 20);
-        assert_replies(&fixture.site, pipeline, ttl_ms == 850 ? "*2$4held$-1;" : "*2$-1$-1;");
-    }
+    shift_clock(&fixture, 1, 900);
+    assert_command(&fixture, "SET", fixture.far, "held PX 850", "+OK;");
+    assert_command(&fixture, "MGET", fixture.far, fixture.own.text, "*2$4held$-1;");
+    assert_int_equal(read_as_of(&fixture, fixture.far, 0), CAKE__REFUSED_LOCKED);
+    shift_clock(&fixture, 1, -900);
+    wait_ms(&fixture.site.test, 300);
+    shift_clock(&fixture, 3, 900);
+    assert_command(&fixture, "SET", fixture.far, "other NX", "$-1;");
     close_fixture(&fixture);
 }
 
@@ -104,9 +293,18 @@ static void expiries_refuse_no_other_keys_and_none_is_forgotten(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test(one_wrong_clock_changes_no_time),
+        cmocka_unit_test(the_time_follows_the_majority_without_running_backward),
+        cmocka_unit_test(clocks_without_a_majority_change_no_time),
+        cmocka_unit_test(a_node_that_lacks_a_voter_follows_the_other_timekeepers),
+        cmocka_unit_test(a_node_without_a_replica_follows_the_timekeepers),
+        cmocka_unit_test(a_leader_starts_no_earlier_than_its_predecessor),
         cmocka_unit_test(all_shards_use_the_same_time),
         cmocka_unit_test(a_delay_does_not_change_the_shared_time),
         cmocka_unit_test(a_clock_that_is_ahead_does_not_fail_a_script),
+        cmocka_unit_test(a_script_reads_no_write_from_its_future),
+        cmocka_unit_test(a_shard_waits_for_a_time_that_a_client_may_have_seen),
+        cmocka_unit_test(a_shard_neither_adopts_nor_ignores_a_distant_cluster_time),
         cmocka_unit_test(a_shard_refuses_a_time_before_an_expiry_and_ignores_a_wrong_clock),
         cmocka_unit_test(a_clock_that_is_ahead_expires_no_lock_early),
         cmocka_unit_test(expiries_refuse_no_other_keys_and_none_is_forgotten),

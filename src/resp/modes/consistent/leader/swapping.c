@@ -135,7 +135,7 @@ int cake__swap_end_unit(cake__runner_t *runner, uint32_t dbs)
         cake__inflow_abandon(shard_state);
     cake__sweep_restart(shard_state, shard_state->stored.foreign_dbs & dbs);
     cake__size_scan_reset(shard_state);
-    cake__expiries_reset(shard_state, runner->wall_ms);
+    cake__shared_time_forget(shard_state, runner->wall_ms);
     return 0;
 }
 

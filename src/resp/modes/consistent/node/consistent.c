@@ -56,7 +56,7 @@ static void start_maintenance(cake__shard_t *shard)
     const uint64_t now_ns = cake__now_ns(store->env);
     if (shard->is_maintenance_running || dataset == NULL || shard->executor.is_busy ||
         cake__executor_leader(&shard->executor) != store->node->id ||
-        !(cake__runner_needs_maintenance(shard->runner, dataset, cake__wall_ms(store->env)) ||
+        !(cake__runner_needs_maintenance(shard->runner, dataset, cake__cluster_time_ms(shard->consistent->groups)) ||
           (shard_state != NULL &&
            (cake__sweep_is_due(shard_state, now_ns) || cake__size_scan_is_due(shard_state, now_ns)))))
         return;
@@ -111,7 +111,7 @@ static void tick_shard(cake__shard_t *shard)
 {
     cake__dataset_t *dataset = cake__executor_state(&shard->executor);
     if (dataset != NULL)
-        drop_unused_names(dataset, cake__import_clock_now(dataset, cake__wall_ms(shard->consistent->store->env)));
+        drop_unused_names(dataset, cake__import_clock_now(dataset, cake__cluster_time_ms(shard->consistent->groups)));
     if (!shard->executor.is_busy)
         shard->runner->status.quorum = cake__executor_quorum(&shard->executor);
     if (dataset != NULL && shard->number != CAKE__HOME)

@@ -78,6 +78,11 @@ static void cancel(cake__session_t *session)
 
 /* ---- Reports ----------------------------------------------------------------------------------------------------- */
 
+static uint64_t read_time(const cake__resp_call_t *call)
+{
+    return cake__shards_time_ms(cake__session_of(call)->context->consistent);
+}
+
 static cake__replication_t report_replication(const cake__resp_db_t *db)
 {
     const cake__consistent_t *consistent = db->context->consistent;
@@ -113,6 +118,7 @@ const cake__mode_t cake__consistent_mode = {
     .admit = admit,
     .intercept = intercept,
     .is_serving = is_serving,
+    .read_time = read_time,
     .replication = report_replication,
     .settings = report_settings,
     .put_memory = put_memory,

@@ -24,8 +24,6 @@
 #define CONTENDED_MS    1000u /* If two bundles meet the same lock, its shard decides the bundles for this long. */
 #define CLOCK_AGE_MS    250u /* An attempt that still waits after this time starts again, because its TTLs have aged. */
 #define SAVED_MS        10u  /* A decider without keys costs further entries, so it has to save this much time. */
-#define LATE_MS         1000u /* A shard accepts the time of an envelope whose delay is shorter. */
-#define LATE_ATTEMPTS   4u    /* So many delays, each twice as long as the last, would exceed the default timeout. */
 
 /* These envelopes wait so long for the node's next request to their shard, which saves a log entry and its syncs. */
 #define COMMIT_SLACK_MS 1u
@@ -98,18 +96,9 @@ static void retry_step(cake__routing_t *route, const cake__route_part_t *part, v
         cake__coordinator_fail(route, part, CAKE_ENOTENOUGHNODES);
 }
 
-/* A shard also tolerates the time that the route has already waited, so each refusal requires a longer delay. */
-static void note_late_attempt(cake__routing_t *route)
-{
-    const uint64_t waited_ns = cake__now_ns(route->consistent->store->env) - route->start_ns;
-    route->has_skew = ++route->late_attempts >= LATE_ATTEMPTS || waited_ns < LATE_MS * CAKE_NS_PER_MS;
-}
-
 void cake__coordinator_retry(cake__routing_t *route, const cake__route_part_t *part)
 {
     cake__coordinator_abort(route);
-    if ((part->verdict.notes & CAKE__IS_LATE) != 0)
-        note_late_attempt(route);
     if (part->refusal != CAKE__REFUSED_LOCKED)
         (void)cake__route_queue(route, route->woken_slot);
     if (part->refusal == CAKE__REFUSED_FENCED)
@@ -681,7 +670,8 @@ static void read_clock(cake__routing_t *route)
                       (route->isolation == CAKE__READS || route->isolation == CAKE__WRITES);
     if (!route->is_timed)
         return;
-    route->clock_ms = cake__wall_ms(route->consistent->store->env);
+    if (!cake__route_keeps_time(route))
+        route->clock_ms = cake__shards_time_ms(route->consistent);
     route->attempt_ns = cake__now_ns(route->consistent->store->env);
 }
 

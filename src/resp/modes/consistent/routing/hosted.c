@@ -98,7 +98,7 @@ static void distrust_transcript(cake__hosting_t *hosting)
     if (hosting->transcript.err != 0)
         cake__buf_free(&hosting->transcript);
     if (hosting->transcript.len > 0)
-        hosting->transcript.data[sizeof(uint32_t)] = false;
+        hosting->transcript.data[sizeof(uint32_t)] = CAKE__TRANSCRIPT_DOUBTED;
 }
 
 static void note_obstacle(cake__hosting_t *hosting, const cake__route_part_t *part)
@@ -316,15 +316,17 @@ static void write_transcript(cake__routing_t *route)
 {
     cake__buf_t *transcript = &route->hosting.transcript, listings = {.alloc = transcript->alloc};
     cake__reader_t calls = read_calls(&route->hosting), owners = cake__reader(route->trail.data, route->trail.len);
+    bool has_newer_keys = false;
     cake__buf_clear(transcript);
     cake__put_u32(transcript, 0);
-    cake__put_u8(transcript, true);
     CAKE__PARTS_FOR_EACH(part, route)
     {
+        has_newer_keys |= part != route->decider && (part->verdict.notes & CAKE__HAS_NEWER_KEYS) != 0;
         const cake_slice_t reply = cake__part_reply(part);
         part->replies = cake__reader(reply.data, reply.len);
         (void)cake__get_u8(&part->replies);
     }
+    cake__put_u8(transcript, has_newer_keys ? CAKE__TRANSCRIPT_NEWER : CAKE__TRANSCRIPT_CONFIRMED);
     for (cake__remote_call_t call; cake__remote_call_read(&calls, &call);) {
         const uint16_t owner = cake__get_u16(&owners);
         cake__put_string(transcript, call.bytes);
@@ -644,6 +646,16 @@ static void accept_run(cake__routing_t *route)
     }
 }
 
+/* The reservations keep the keys unchanged, so that none of them is newer than the time of the next attempt. */
+static void renew_time(cake__routing_t *route)
+{
+    cake__hosting_t *hosting = &route->hosting;
+    hosting->conflicts = (unsigned)cake__max_u64(hosting->conflicts, OPTIMISTIC_READS);
+    note_reservation(hosting, hosting->host);
+    distrust_transcript(hosting);
+    cake__coordinator_retry(route, route->decider);
+}
+
 static void end_run(cake__routing_t *route)
 {
     const cake__route_part_t *host = cake__coordinator_review(route);
@@ -658,6 +670,8 @@ static void end_run(cake__routing_t *route)
         cake__coordinator_abort(route);
         cake__hosted_release(route, false);
         cake__coordinator_answer(route);
+    } else if (host->refusal == CAKE__REFUSED_CHANGED && (host->verdict.notes & CAKE__IS_UNTIMELY) != 0) {
+        renew_time(route);
     } else {
         retry(route, host);
     }
@@ -707,7 +721,7 @@ static bool leaves_home(cake__routing_t *route)
     return true;
 }
 
-/* Each attempt takes its time from the host, whose group checks the clock of its leader. */
+/* Each attempt takes its time from the host. */
 void cake__hosted_start(cake__routing_t *route)
 {
     cake__hosting_t *hosting = &route->hosting;
@@ -715,7 +729,8 @@ void cake__hosted_start(cake__routing_t *route)
         return;
     if (route->ticket == 0)
         route->ticket = cake__draw_u64(route->consistent->store->env) | 1;
-    route->clock_ms = 0;
+    if (!cake__route_keeps_time(route))
+        route->clock_ms = 0;
     hosting->transcript.max = 2 * CAKE__REMOTE_BYTES_MAX;
     CAKE__SHARDS_FOR_EACH(shard, &route->consistent->sharding)
     hosting->reserved_ms = cake__max_u64(hosting->reserved_ms, reservation_ms(shard->latency_ns));

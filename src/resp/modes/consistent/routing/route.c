@@ -399,10 +399,31 @@ static void on_signal_verdict(int err, const cake__shard_verdict_t *verdict, voi
     cake__route_resume(part->route);
 }
 
+static void note_timing(const cake__route_part_t *part, const cake__shard_verdict_t *verdict)
+{
+    cake__routing_t *route = part->route;
+    const bool is_untimely = (verdict->notes & CAKE__IS_UNTIMELY) != 0;
+    if (is_untimely && verdict->refusal == CAKE__REFUSED_LOCKED) {
+        route->awaits_time = true;
+        route->lagging_shard = part->shard;
+    } else if (part->shard == route->lagging_shard ||
+               (verdict->refusal != CAKE__ACCEPTED && verdict->refusal != CAKE__REFUSED_REMOTE)) {
+        route->awaits_time = false;
+    }
+    route->is_outdated |= is_untimely && (verdict->notes & CAKE__HAS_NEWER_KEYS) != 0;
+}
+
+bool cake__route_keeps_time(cake__routing_t *route)
+{
+    return route->awaits_time && route->clock_ms != 0 && route->clock_ms <= cake__shards_time_ms(route->consistent);
+}
+
 static void on_item_verdict(int err, const cake__shard_verdict_t *verdict, void *arg)
 {
     cake__route_part_t *part = arg;
     note_verdict(part, err, verdict);
+    if (err == 0)
+        note_timing(part, verdict);
     if (err == 0 && (verdict->notes & CAKE__HAS_ROAMED) != 0)
         cake__roaming_note(part->route, verdict->script_id, true);
     if (err == 0 && verdict->refusal == CAKE__ACCEPTED && verdict->script_id != 0)
@@ -454,6 +475,23 @@ static void send_envelope(cake__route_part_t *part, const cake__envelope_t *enve
     note_error(part, err);
 }
 
+static void stamp_envelope(cake__routing_t *route, cake__envelope_t *envelope)
+{
+    cake__consistent_t *consistent = route->consistent;
+    const uint64_t now_ms = cake__shards_time_ms(consistent);
+    if (route->shares_time && cake__cluster_time_is_known(consistent->groups)) {
+        route->least_ms = route->awaits_time ? route->least_ms : now_ms;
+        envelope->flags |= CAKE__HAS_LEAST_TIME;
+        envelope->least_ms = route->least_ms;
+    }
+    if (!route->is_timed)
+        return;
+    route->begun_ms = route->begun_ms != 0 ? route->begun_ms : now_ms - envelope->waited_ms;
+    envelope->flags |= CAKE__IS_TIMED;
+    envelope->begun_ms = route->begun_ms;
+    envelope->clock_ms = route->clock_ms;
+}
+
 void cake__part_send(cake__route_part_t *part)
 {
     cake__routing_t *route = part->route;
@@ -471,12 +509,7 @@ void cake__part_send(cake__route_part_t *part)
     }
     if (part->envelope.route != 0 || route->is_timed)
         part->envelope.waited_ms = (cake__now_ns(env) - route->start_ns) / CAKE_NS_PER_MS;
-    if (route->is_timed) {
-        route->begun_ms = route->begun_ms != 0 ? route->begun_ms : cake__wall_ms(env) - part->envelope.waited_ms;
-        part->envelope.flags |= CAKE__IS_TIMED | (route->has_skew ? 0 : CAKE__NEEDS_TIME);
-        part->envelope.begun_ms = route->begun_ms;
-        part->envelope.clock_ms = route->clock_ms;
-    }
+    stamp_envelope(route, &part->envelope);
     if (part->sets.len > 0)
         part->envelope.sets = cake__buf_slice(&part->sets);
     if (part->watches.len > 0)
@@ -512,6 +545,7 @@ cake__routing_t *cake__route_new(cake__consistent_t *consistent, const cake__ite
     route->slots.alloc = route->uses.alloc = route->hosting.scripts.alloc = route->hosting.bytes.alloc = alloc;
     route->hosting.transcript.alloc = route->hosting.reserved.alloc = route->hosting.new_owners.alloc = alloc;
     route->knows_hosts = cake__store_may_ask(consistent->store, CAKE__FEATURE_CROSS_SHARD);
+    route->shares_time = route->knows_hosts && cake__store_may_ask(consistent->store, CAKE__FEATURE_CLUSTER_TIME);
     route->may_cross = route->knows_hosts && !item->has_one_db;
     init_part(&route->spare, route, CAKE__HOME);
     cake__list_init(&route->link);

@@ -120,12 +120,15 @@ struct cake__routing {
     uint64_t turn_ns;     /* The route has entered its queue, or become the first, at this time. */
     bool is_released;
     bool knows_hosts; /* All nodes have CAKE__FEATURE_CROSS_SHARD. */
+    bool shares_time; /* All nodes have CAKE__FEATURE_CLUSTER_TIME. */
     bool may_cross;   /* The item may use several shards in any way. */
     bool is_timed;    /* The envelopes have the next two members. */
     uint64_t begun_ms;
     uint64_t clock_ms;
-    unsigned late_attempts; /* A shard has refused so many attempts because their time was too old. */
-    bool has_skew;          /* No delay explains those refusals, so the shards may use their own clocks. */
+    uint64_t least_ms;
+    bool awaits_time; /* The route keeps its times until the shard lagging_shard has reached them. */
+    uint16_t lagging_shard;
+    bool is_outdated; /* A key has been newer than the time of a script, so the route needs a host's reservations. */
 
     cake_work_t work;
     void (*compute)(cake__routing_t *route); /* A worker thread owns the route while this function is set. */
@@ -226,6 +229,8 @@ bool cake__route_read(cake__routing_t *route, size_t *at, const cake__command_t 
 void cake__part_send(cake__route_part_t *part);
 /* Sends an envelope whose verdict only sets the part's err, refusal and last_number. The item may be NULL. */
 void cake__part_signal(cake__route_part_t *part, const cake__envelope_t *envelope, const cake__item_t *item);
+/* Returns whether the next attempt keeps clock_ms, because a shard would also lag behind any later time. */
+bool cake__route_keeps_time(cake__routing_t *route);
 /* Returns the first reply of the part's result. */
 cake_slice_t cake__part_reply(const cake__route_part_t *part);
 /* Ends a callback that the route has counted in `pending`. */

@@ -125,7 +125,7 @@ static bool choose_destinations(cake__routing_t *route, const cake__route_part_t
 {
     const cake__command_t *command;
     unsigned db = route->item.db;
-    bool is_divisible = route->hosting.rounds == 0;
+    bool is_divisible = route->hosting.rounds == 0 && !route->is_outdated;
     cake__buf_clear(&route->hosting.scripts);
     route->isolation = CAKE__READS;
     route->changes_catalog = route->item.settings.len > 0;

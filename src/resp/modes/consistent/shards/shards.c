@@ -293,6 +293,14 @@ static void note_verdict(const shard_call_t *call, const cake__shard_verdict_t *
         cake__min_u64(now_ns_of(shard->consistent) - call->sent_ns, 2 * shard->latency_ns + CAKE_NS_PER_MS);
 }
 
+uint64_t cake__shards_time_ms(cake__consistent_t *consistent)
+{
+    const uint64_t now_ms = cake__cluster_time_ms(consistent->groups);
+    if (!cake__cluster_time_is_known(consistent->groups))
+        return now_ms;
+    return consistent->sharding.latest_ms = cake__time_after(now_ms, consistent->sharding.latest_ms);
+}
+
 static void on_verdict(int err, cake_slice_t bytes, void *arg)
 {
     const shard_call_t call = *(const shard_call_t *)arg;
@@ -301,6 +309,8 @@ static void on_verdict(int err, cake_slice_t bytes, void *arg)
     cake__free(consistent->alloc, arg);
     if (err == 0 && !cake__shard_verdict_decode(bytes, &verdict))
         err = CAKE_EUNCERTAIN;
+    if (err == 0)
+        consistent->sharding.latest_ms = cake__max_u64(consistent->sharding.latest_ms, verdict.time_ms);
     if (err == 0 && !call.suits_replica)
         note_verdict(&call, &verdict);
     if (err == 0 && verdict.refusal == CAKE__REFUSED_MOVED && call.shard->number < CAKE__STRAY)

@@ -173,6 +173,7 @@ typedef struct cake__sharding {
     cake__map_t by_number;
     cake__list_t released; /* These shards wait until no worker and no callback uses them. */
     cake__list_t routes;
+    uint64_t latest_ms; /* This node has handed out or received this time. */
     uint64_t crossings; /* These three counters cover the answered routes that have used several shards. */
     uint64_t crossing_rounds;
     uint64_t crossing_retries;
@@ -334,6 +335,8 @@ void cake__shard_report_usage(cake__shard_t *shard);
 /* Sends an envelope. If the function returns 0, fn receives the verdict later. A shard that is NULL counts as missing,
  * and causes CAKE_ENOTFOUND. fn may be NULL. */
 int cake__shard_call(cake__shard_t *shard, const cake__envelope_t *envelope, cake__verdict_fn fn, void *arg);
+/* Returns the cluster time, or a later time that a shard has reported. */
+uint64_t cake__shards_time_ms(cake__consistent_t *consistent);
 /* Works like cake__shard_call for an envelope with an item, which is dropped if is_abandoned says so. */
 int cake__shard_send(cake__shard_t *shard, const cake__envelope_t *envelope, const cake__item_t *item,
                      cake__verdict_fn fn, cake__group_abandoned_fn is_abandoned, void *arg);

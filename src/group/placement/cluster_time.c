@@ -1,0 +1,158 @@
+#include "group/placement/cluster_time.h"
+
+#include "group/replica.h"
+
+#include <stdlib.h>
+
+#define ROUNDING_MS 1                  /* Two readings of one clock can give epochs that differ by this much. */
+#define BIAS        (INT64_C(1) << 62) /* Adding this number to an epoch makes it positive. */
+
+/* Returns false if the clock of the member is unknown. */
+static bool find_epoch(const cake__group_replica_t *replica, unsigned position, cake__epoch_range_t *out)
+{
+    const cake__group_peers_t *peers = replica->group->groups->peers;
+    const cake__group_peer_t *peer = cake__replica_peer(replica, replica->raft.config.members[position].id);
+    if (peer == peers->self)
+        *out = (cake__epoch_range_t){peers->time.own_epoch_ms, peers->time.own_epoch_ms};
+    else if (peer != NULL)
+        *out = peer->clock.epoch;
+    return peer == peers->self || (peer != NULL && peer->clock.verdict >= CAKE__CLOCK_CLOSE);
+}
+
+/* An unknown clock may show any time. Returns false unless a majority of the voters is near the median. */
+static bool bound_median(const cake__group_replica_t *replica, cake__epoch_range_t *out)
+{
+    const cake__raft_config_t *config = &replica->raft.config;
+    const int64_t near_ms = (int64_t)replica->group->groups->node->clock.max_drift_ms;
+    uint64_t earliest[CAKE__RAFT_MEMBERS_MAX] = {0}, negated_latest[CAKE__RAFT_MEMBERS_MAX] = {0};
+    cake__epoch_range_t epoch;
+    cake__raft_set_t near = 0;
+    if (config->count == 0)
+        return false;
+    for (unsigned i = 0; i < config->count; i++) {
+        if (!find_epoch(replica, i, &epoch))
+            continue;
+        earliest[i] = (uint64_t)(BIAS + epoch.earliest_ms);
+        negated_latest[i] = (uint64_t)(BIAS - epoch.latest_ms);
+    }
+    out->earliest_ms = (int64_t)cake__raft_config_quorum_value(config, earliest) - BIAS;
+    out->latest_ms = BIAS - (int64_t)cake__raft_config_quorum_value(config, negated_latest);
+    for (unsigned i = 0; i < config->count; i++) {
+        if (find_epoch(replica, i, &epoch) && epoch.earliest_ms - near_ms <= out->earliest_ms &&
+            out->earliest_ms <= epoch.latest_ms + near_ms)
+            near |= cake__raft_bit(i);
+    }
+    return cake__raft_config_is_quorum(config, near);
+}
+
+/* Finds the bounds of the latest time of any timekeeper that is up. Returns false if there is none. */
+static bool bound_timekeepers(const cake_groups_t *groups, cake__epoch_range_t *out)
+{
+    *out = (cake__epoch_range_t){-BIAS, -BIAS};
+    CAKE__GROUP_PEERS_FOR_EACH(peer, groups)
+    {
+        if (peer->heard_ns == 0 || !peer->clock.is_timekeeper)
+            continue;
+        const cake__epoch_range_t *epoch = &peer->clock.cluster_epoch;
+        out->earliest_ms = epoch->earliest_ms > out->earliest_ms ? epoch->earliest_ms : out->earliest_ms;
+        out->latest_ms = epoch->latest_ms > out->latest_ms ? epoch->latest_ms : out->latest_ms;
+    }
+    return out->latest_ms != -BIAS;
+}
+
+/* The time of a timekeeper may be slowed, so each heartbeat counts only once. */
+static void catch_up(cake_groups_t *groups, int64_t latest_ms)
+{
+    cake__cluster_time_t *time = &groups->peers->time;
+    CAKE__GROUP_PEERS_FOR_EACH(peer, groups)
+    {
+        const int64_t epoch_ms = peer->clock.cluster_epoch.earliest_ms - ROUNDING_MS;
+        if (peer->clock.has_new_time && epoch_ms > time->epoch_ms && epoch_ms <= latest_ms + CAKE__TIME_STEP_MS)
+            time->epoch_ms = epoch_ms;
+        peer->clock.has_new_time = false;
+    }
+}
+
+/* The lower bounds lag by the delay of a message. A local clock that explains this lag is the better estimate. */
+static bool trusts_own_clock(const cake_groups_t *groups, cake__epoch_range_t bounds)
+{
+    const cake__cluster_time_t *time = &groups->peers->time;
+    uint64_t trip_ns = 0;
+    CAKE__GROUP_PEERS_FOR_EACH(peer, groups)
+    {
+        trip_ns = peer->heard_ns != 0 ? cake__max_u64(trip_ns, peer->clock.trip_ns) : trip_ns;
+    }
+    return time->own_epoch_ms + ROUNDING_MS >= bounds.earliest_ms && time->own_epoch_ms <= bounds.latest_ms &&
+           llabs(time->own_epoch_ms - time->epoch_ms) <= (int64_t)(trip_ns / CAKE_NS_PER_MS) + 2 * ROUNDING_MS;
+}
+
+static void follow_bounds(cake_groups_t *groups, cake__epoch_range_t bounds)
+{
+    cake__cluster_time_t *time = &groups->peers->time;
+    if (!time->is_known) {
+        time->is_known = true;
+        time->epoch_ms = bounds.earliest_ms;
+        time->latest_ms = 0;
+    } else if (time->epoch_ms > bounds.latest_ms + CAKE__TIME_STEP_MS) {
+        cake__log(groups->node->log, CAKE_LOG_WARN,
+                  "the time of the consistent databases has stepped back by %.0f seconds, because most clocks of the "
+                  "voters of their group show an earlier time; synchronize the clocks with NTP",
+                  (double)(time->epoch_ms - bounds.latest_ms) / 1000);
+        time->epoch_ms = bounds.latest_ms;
+        time->latest_ms = 0;
+    }
+    if (time->is_timekeeper && time->epoch_ms < bounds.earliest_ms)
+        time->epoch_ms = bounds.earliest_ms;
+    catch_up(groups, bounds.latest_ms);
+    time->goal_ms = trusts_own_clock(groups, bounds)    ? time->own_epoch_ms
+                    : time->epoch_ms > bounds.latest_ms ? bounds.latest_ms
+                                                        : time->epoch_ms;
+    if (time->epoch_ms < time->goal_ms)
+        time->epoch_ms = time->goal_ms;
+}
+
+static void correct(cake_groups_t *groups, int64_t own_epoch_ms)
+{
+    cake__cluster_time_t *time = &groups->peers->time;
+    const cake__group_replica_t *replica = cake__group_active(groups->database);
+    cake__epoch_range_t bounds;
+    time->own_epoch_ms = own_epoch_ms;
+    time->is_timekeeper = replica != NULL && bound_median(replica, &bounds);
+    if (time->is_timekeeper || bound_timekeepers(groups, &bounds))
+        follow_bounds(groups, bounds);
+}
+
+static uint64_t read_time(cake_groups_t *groups, bool corrects)
+{
+    cake__cluster_time_t *time = &groups->peers->time;
+    const uint64_t wall_ms = cake__wall_ms(groups->env), now_ns = cake__now_ns(groups->env);
+    const uint64_t now_ms = now_ns / CAKE_NS_PER_MS;
+    const int64_t own_epoch_ms = cake__epoch_of(wall_ms, now_ns);
+    if (time->epoch_ms > time->goal_ms)
+        time->epoch_ms -=
+            (int64_t)cake__min_u64((uint64_t)(time->epoch_ms - time->goal_ms), now_ms / 2 - time->read_ms / 2);
+    time->read_ms = now_ms;
+    if (corrects || llabs(own_epoch_ms - time->own_epoch_ms) > ROUNDING_MS)
+        correct(groups, own_epoch_ms);
+    if (!time->is_known)
+        return wall_ms;
+    const bool is_own = llabs(time->epoch_ms - own_epoch_ms) <= ROUNDING_MS;
+    const int64_t corrected_ms = time->epoch_ms + (int64_t)now_ms;
+    time->latest_ms = cake__max_u64(time->latest_ms, is_own ? wall_ms : corrected_ms > 0 ? (uint64_t)corrected_ms : 0);
+    return time->latest_ms;
+}
+
+uint64_t cake__cluster_time_ms(cake_groups_t *groups)
+{
+    return read_time(groups, !groups->peers->time.is_known);
+}
+
+bool cake__cluster_time_is_known(const cake_groups_t *groups)
+{
+    return groups->peers->time.is_known;
+}
+
+void cake__cluster_time_correct(cake_groups_t *groups)
+{
+    (void)read_time(groups, true);
+}
