@@ -7,6 +7,7 @@
 #define PIPELINE_PROGRAMS 4u
 #define WATCH_PROGRAMS    3u
 #define RIVALS            3u
+#define RIVAL_LATENCIES   60u  /* The rounds of two scripts in a row take about this many latencies. */
 #define RIVAL_REQUESTS    600u /* A script starves if other clients complete this many requests while it waits. */
 
 /* As in a job queue, a busy counter determines further keys of the script. So many keys are rarely on one shard. */
@@ -194,7 +195,8 @@ static void check_starvation(cake__consistent_run_t *run)
 {
     const cake__demand_t write = {.kind = CAKE__DEMAND_SPREAD, .verb = CAKE__RAISE_COUNTER};
     const cake__demand_t script = {.kind = CAKE__DEMAND_SPREAD, .verb = CAKE__FOLLOW_COUNTER};
-    const bool has_rival_script = draw_below(run, 2) == 0;
+    const bool has_rival_script = draw_below(run, 2) == 0 && run->trial->groups->options.timeout_ms * CAKE_NS_PER_MS >=
+                                                                 RIVAL_LATENCIES * run->trial->plan.latency_max_ns;
     cake__demand_t victim = script;
     victim.target = draw_below(run, 3) == 0;
     contest_t contest = {{cake__send_alone(run, draw_node(run), victim, CAKE__PATIENCE_MS)}};

@@ -488,6 +488,22 @@ static void lock_key(fixture_t *fixture, int id, test_key_t key, uint64_t ms)
                      CAKE__ACCEPTED);
 }
 
+static void a_script_keeps_its_reservations_when_it_changes_its_host(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    move_nodes_apart(&fixture.site);
+    fixture.other = key_on(&fixture.site, 1, 2);
+    test_pipeline_t *pipeline = start_script(
+        &fixture, "R('INCR',other) local v=0 for i=1,12 do v=R('INCRBY',far,v%7+1) end return R('INCR',own)");
+    while (pipeline->route == NULL || !pipeline->route->hosting.has_moved)
+        wait_ms(&fixture.site.test, 1);
+    wait_ms(&fixture.site.test, 5);
+    assert_false(cake__list_is_empty(&state_on(&fixture, 1)->reservations.list));
+    finish(&fixture, pipeline, ":1;");
+    close_fixture(&fixture);
+}
+
 static void a_listing_in_a_script_waits_for_the_locks_of_its_host(void **state)
 {
     fixture_t fixture;
@@ -742,6 +758,7 @@ int main(void)
         cmocka_unit_test(a_script_with_keys_in_several_slots_reports_its_undeclared_key),
         cmocka_unit_test(a_script_publishes_on_the_shard_of_its_key),
         cmocka_unit_test(woken_clients_keep_their_order),
+        cmocka_unit_test(a_script_keeps_its_reservations_when_it_changes_its_host),
         cmocka_unit_test(a_listing_in_a_script_waits_for_the_locks_of_its_host),
         cmocka_unit_test(a_script_that_waits_for_whole_shards_reserves_them),
         cmocka_unit_test(a_guess_does_not_wait_for_a_lock),

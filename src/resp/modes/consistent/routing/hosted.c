@@ -143,7 +143,6 @@ static void retry(cake__routing_t *route, const cake__route_part_t *obstacle)
 static void restart(cake__routing_t *route)
 {
     cake__coordinator_abort(route);
-    cake__hosted_release(route, false);
     distrust_transcript(&route->hosting);
     cake__coordinator_start(route);
 }
@@ -499,7 +498,8 @@ static void request_maps(cake__routing_t *route, const cake__remote_call_t *call
 }
 
 /* A script may declare no keys, or other keys than those that it uses most. A run without writes may have ended early
- * because of a guess. Returns whether the script starts again on another shard. */
+ * because of a guess. Returns whether the script starts again on another shard. The script keeps its reservations,
+ * because it probably needs the same keys there. */
 static bool moves_host(cake__routing_t *route)
 {
     cake__hosting_t *hosting = &route->hosting;
@@ -583,6 +583,7 @@ static void take_report(cake__routing_t *route)
     if (!has_time_left(route))
         return;
     if (hosting->report.calls.len == 0) {
+        cake__hosted_release(route, false);
         restart(route);
         return;
     }
@@ -717,6 +718,7 @@ static bool leaves_home(cake__routing_t *route)
         return false;
     route->hosting.host = led->number;
     route->hosting.has_moved = true;
+    cake__hosted_release(route, false);
     restart(route);
     return true;
 }
