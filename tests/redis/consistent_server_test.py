@@ -148,6 +148,19 @@ def test_only_strings_of_consistent_databases_exceed_the_size_of_a_command(clust
     assert "exceeds maximum allowed size" in str(other("SETRANGE", "large", 46 << 20, "x"))
 
 
+def test_time_ignores_the_wrong_clock_of_its_node(cluster):
+    nodes = start_together(cluster, *CONSISTENT, "--demo-faults")
+    (nodes[2].dir / "data/clock-offset-ms").write_text("-50000\n")
+    nodes[2].process.send_signal(signal.SIGHUP)
+    wait_for("the shifted clock", lambda: "clock is shifted" in (nodes[2].dir / "log").read_text())
+    client = Client(nodes[2])
+    right = int(Client(nodes[0])("TIME")[0])
+    assert int(client("TIME")[0]) >= right - 1
+    client.file.write(b"SELECT 15\r\nGET key\r\nSELECT 0\r\nTIME\r\n")  # The GET starts a step on another thread.
+    client.file.flush()
+    assert int([client.read() for _ in range(4)][-1][0]) >= right - 1
+
+
 def test_invalid_flags_are_refused(cluster):
     for flags, text in ((["--redis-db=*=cache"], "*=consistent"),
                         (["--redis-db=0=consistent,level=quorum"], "consistency level"),

@@ -45,19 +45,29 @@ static bool bound_median(const cake__group_replica_t *replica, cake__epoch_range
     return cake__raft_config_is_quorum(config, near);
 }
 
-/* Finds the bounds of the latest time of any timekeeper that is up. Returns false if there is none. */
+static int compare_epochs(const void *one, const void *other)
+{
+    return (*(const int64_t *)one > *(const int64_t *)other) - (*(const int64_t *)one < *(const int64_t *)other);
+}
+
+/* Bounds the median of the timekeepers that this node hears. Returns false if there is none. */
 static bool bound_timekeepers(const cake_groups_t *groups, cake__epoch_range_t *out)
 {
-    *out = (cake__epoch_range_t){-BIAS, -BIAS};
+    int64_t earliest[CAKE__RAFT_MEMBERS_MAX], latest[CAKE__RAFT_MEMBERS_MAX];
+    size_t count = 0;
     CAKE__GROUP_PEERS_FOR_EACH(peer, groups)
     {
-        if (peer->heard_ns == 0 || !peer->clock.is_timekeeper)
+        if (peer->heard_ns == 0 || !peer->clock.is_timekeeper || count == CAKE__RAFT_MEMBERS_MAX)
             continue;
-        const cake__epoch_range_t *epoch = &peer->clock.cluster_epoch;
-        out->earliest_ms = epoch->earliest_ms > out->earliest_ms ? epoch->earliest_ms : out->earliest_ms;
-        out->latest_ms = epoch->latest_ms > out->latest_ms ? epoch->latest_ms : out->latest_ms;
+        earliest[count] = peer->clock.cluster_epoch.earliest_ms - ROUNDING_MS;
+        latest[count++] = peer->clock.cluster_epoch.latest_ms;
     }
-    return out->latest_ms != -BIAS;
+    if (count == 0)
+        return false;
+    qsort(earliest, count, sizeof *earliest, compare_epochs);
+    qsort(latest, count, sizeof *latest, compare_epochs);
+    *out = (cake__epoch_range_t){earliest[(count - 1) / 2], latest[count / 2]};
+    return true;
 }
 
 /* The time of a timekeeper may be slowed, so each heartbeat counts only once. */
@@ -67,7 +77,7 @@ static void catch_up(cake_groups_t *groups, int64_t latest_ms)
     CAKE__GROUP_PEERS_FOR_EACH(peer, groups)
     {
         const int64_t epoch_ms = peer->clock.cluster_epoch.earliest_ms - ROUNDING_MS;
-        if (peer->clock.has_new_time && epoch_ms > time->epoch_ms && epoch_ms <= latest_ms + CAKE__TIME_STEP_MS)
+        if (peer->clock.has_new_time && epoch_ms > time->epoch_ms && epoch_ms <= latest_ms)
             time->epoch_ms = epoch_ms;
         peer->clock.has_new_time = false;
     }
@@ -92,6 +102,7 @@ static void follow_bounds(cake_groups_t *groups, cake__epoch_range_t bounds)
     if (!time->is_known) {
         time->is_known = true;
         time->epoch_ms = bounds.earliest_ms;
+        catch_up(groups, bounds.latest_ms + CAKE__TIME_STEP_MS); /* The other nodes may still be slowing down. */
         time->latest_ms = 0;
     } else if (time->epoch_ms > bounds.latest_ms + CAKE__TIME_STEP_MS) {
         cake__log(groups->node->log, CAKE_LOG_WARN,
@@ -101,9 +112,10 @@ static void follow_bounds(cake_groups_t *groups, cake__epoch_range_t bounds)
         time->epoch_ms = bounds.latest_ms;
         time->latest_ms = 0;
     }
-    if (time->is_timekeeper && time->epoch_ms < bounds.earliest_ms)
+    if (time->epoch_ms < bounds.earliest_ms)
         time->epoch_ms = bounds.earliest_ms;
-    catch_up(groups, bounds.latest_ms);
+    if (time->is_timekeeper)
+        catch_up(groups, bounds.latest_ms);
     time->goal_ms = trusts_own_clock(groups, bounds)    ? time->own_epoch_ms
                     : time->epoch_ms > bounds.latest_ms ? bounds.latest_ms
                                                         : time->epoch_ms;

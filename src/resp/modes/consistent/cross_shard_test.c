@@ -494,10 +494,13 @@ static void a_script_keeps_its_reservations_when_it_changes_its_host(void **stat
     open_fixture(&fixture);
     move_nodes_apart(&fixture.site);
     fixture.other = key_on(&fixture.site, 1, 2);
+    assert_script(&fixture, "return R('SET',far,100)", "+OK;");
     test_pipeline_t *pipeline = start_script(
-        &fixture, "R('INCR',other) local v=0 for i=1,12 do v=R('INCRBY',far,v%7+1) end return R('INCR',own)");
-    while (pipeline->route == NULL || !pipeline->route->hosting.has_moved)
+        &fixture, "R('INCR',other) local v=0 for i=1,12 do v=R('INCRBY',far,v+1) end return R('INCR',own)");
+    while (pipeline->route == NULL || !pipeline->route->hosting.has_moved) {
+        assert_false(pipeline->is_done);
         wait_ms(&fixture.site.test, 1);
+    }
     wait_ms(&fixture.site.test, 5);
     assert_false(cake__list_is_empty(&state_on(&fixture, 1)->reservations.list));
     finish(&fixture, pipeline, ":1;");

@@ -31,10 +31,12 @@ typedef struct cake__expiry_set {
 
 /* ---- The time of an item ----------------------------------------------------------------------------------------- */
 
-static void set_time(cake__runner_t *runner, uint64_t now_ms)
+/* The clock of an import stands still. */
+static void advance_time(cake__runner_t *runner, uint64_t now_ms)
 {
+    cake__txn_t *txn = &runner->context.txn;
+    *(txn->clock_lag_ms != 0 ? &txn->clock_lag_ms : &txn->now_ms) += now_ms - runner->wall_ms;
     runner->wall_ms = now_ms;
-    runner->context.txn.now_ms = now_ms - runner->context.txn.clock_lag_ms;
 }
 
 /* The time of the previous request may have been adopted. */
@@ -93,7 +95,7 @@ void cake__shared_time_adopt(cake__runner_t *runner)
                                   (has_cluster_time(runner) || is_near(runner));
     const uint64_t start_ms = find_start(runner);
     if (start_ms > runner->wall_ms && (start_ms <= runner->request_ms + PRECISION_MS || runner->is_on_replica))
-        set_time(runner, start_ms);
+        advance_time(runner, start_ms);
     invocation->timely_version = UINT64_MAX;
     if (!invocation->has_shared_time)
         return;
@@ -143,7 +145,7 @@ void cake__shared_time_report(cake__runner_t *runner)
 void cake__shared_time_leave(cake__runner_t *runner)
 {
     runner->shard_state.invocation.has_shared_time = false;
-    set_time(runner, runner->wall_ms);
+    runner->context.txn.now_ms = runner->wall_ms - runner->context.txn.clock_lag_ms;
 }
 
 /* ---- Recent expiries --------------------------------------------------------------------------------------------- */

@@ -102,6 +102,17 @@ static void a_node_that_lacks_a_voter_follows_the_other_timekeepers(void **state
     test_close(&fixture.site.test);
 }
 
+/* A fast monotonic clock carries the time of an isolated voter ahead. */
+static void one_timekeeper_pulls_no_other_node_forward(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    shift_time(&fixture, 3, 3000);
+    wait_ms(&fixture.site.test, 1000);
+    assert_int_equal(error_of(&fixture, 1), 0);
+    test_close(&fixture.site.test);
+}
+
 static void a_node_without_a_replica_follows_the_timekeepers(void **state)
 {
     fixture_t fixture = {0};
@@ -181,16 +192,19 @@ static void a_clock_that_is_ahead_does_not_fail_a_script(void **state)
     close_fixture(&fixture);
 }
 
-/* Another client stores a later time in a key of the owner or of the host, after the script has read its own time. */
+/* Another client stores a later time in a key of the owner or of the host, after the script has read its own time.
+ * The first run skips those keys, so it reserves neither. */
 static void a_script_reads_no_write_from_its_future(void **state)
 {
     for (int id = 2; id <= 3; id++) {
         fixture_t fixture;
         direct_write_t write;
         open_fixture(&fixture);
+        assert_command(&fixture, "SET", fixture.other, "5", "+OK;");
         move_nodes_apart(&fixture.site);
-        test_pipeline_t *pipeline =
-            start_script(&fixture, READ_TIME "R('INCR',other) return t>=math.max(R('GET',far) or 0,R('GET',own) or 0)");
+        test_pipeline_t *pipeline = start_script(
+            &fixture, READ_TIME
+            "R('INCR','{'..own..'}n') return R('INCR',other)>5 and t>=math.max(R('GET',far) or 0,R('GET',own) or 0)");
         while (pipeline->route == NULL || pipeline->route->hosting.rounds == 0)
             wait_ms(&fixture.site.test, 1);
         char command[48];
@@ -214,6 +228,20 @@ static void a_shard_waits_for_a_time_that_a_client_may_have_seen(void **state)
     assert_command(&fixture, "INCR", fixture.other, "", ":1;");
     assert_true(shard_led_by(&fixture.site, 3, 3)->runner->wall_ms >= seen_ms);
     close_fixture(&fixture);
+}
+
+/* The time of the client's node stays ahead for longer than the timeout. */
+static void a_script_outlasts_a_host_whose_time_lags(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    test_pipeline_t *pipeline = start_script(&fixture, "R('INCR',own) return R('INCRBY',far,R('INCR',other))");
+    while (!pipeline->is_done) {
+        shift_time(&fixture, 1, 300 - error_of(&fixture, 1));
+        wait_ms(&fixture.site.test, 1);
+    }
+    assert_replies(&fixture.site, pipeline, ":1;");
+    test_close(&fixture.site.test);
 }
 
 static cake__shard_refusal_t read_at(fixture_t *fixture, test_key_t key, int64_t from_now_ms, unsigned flags)
@@ -297,6 +325,7 @@ int main(void)
         cmocka_unit_test(the_time_follows_the_majority_without_running_backward),
         cmocka_unit_test(clocks_without_a_majority_change_no_time),
         cmocka_unit_test(a_node_that_lacks_a_voter_follows_the_other_timekeepers),
+        cmocka_unit_test(one_timekeeper_pulls_no_other_node_forward),
         cmocka_unit_test(a_node_without_a_replica_follows_the_timekeepers),
         cmocka_unit_test(a_leader_starts_no_earlier_than_its_predecessor),
         cmocka_unit_test(all_shards_use_the_same_time),
@@ -304,6 +333,7 @@ int main(void)
         cmocka_unit_test(a_clock_that_is_ahead_does_not_fail_a_script),
         cmocka_unit_test(a_script_reads_no_write_from_its_future),
         cmocka_unit_test(a_shard_waits_for_a_time_that_a_client_may_have_seen),
+        cmocka_unit_test(a_script_outlasts_a_host_whose_time_lags),
         cmocka_unit_test(a_shard_neither_adopts_nor_ignores_a_distant_cluster_time),
         cmocka_unit_test(a_shard_refuses_a_time_before_an_expiry_and_ignores_a_wrong_clock),
         cmocka_unit_test(a_clock_that_is_ahead_expires_no_lock_early),

@@ -21,8 +21,12 @@ static bool admit(cake__resp_call_t *call, const cake__resp_db_t *db)
     return rejection == NULL || cake__reject(call, rejection);
 }
 
+/* TIME needs the event loop thread, which owns the cluster time. */
 static cake__outcome_t intercept(cake__resp_call_t *call)
 {
+    const cake__session_t *session = cake__session_of(call);
+    if (session->context->phase.is_reading && !session->state.is_in_multi && strcmp(call->command->name, "time") == 0)
+        return CAKE__ELSEWHERE;
     const cake__outcome_t outcome = cake__busy_check(call);
     return outcome == CAKE__PROCEED ? cake__forward_await_invalidations(call) : outcome;
 }
@@ -78,9 +82,11 @@ static void cancel(cake__session_t *session)
 
 /* ---- Reports ----------------------------------------------------------------------------------------------------- */
 
+/* A transaction on always-available data has the time of its step, even if it selects a consistent database. */
 static uint64_t read_time(const cake__resp_call_t *call)
 {
-    return cake__shards_time_ms(cake__session_of(call)->context->consistent);
+    const cake__resp_context_t *context = cake__session_of(call)->context;
+    return context->phase.is_reading ? call->txn->now_ms : cake__shards_time_ms(context->consistent);
 }
 
 static cake__replication_t report_replication(const cake__resp_db_t *db)

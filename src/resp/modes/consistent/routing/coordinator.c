@@ -704,8 +704,10 @@ static void begin_attempt(cake__routing_t *route)
     cake__route_clear_parts(route);
     cake__buf_clear(&route->trail);
     route->is_whole = false;
-    if (route->is_bundle)
+    if (route->is_bundle && !route->awaits_time) { /* The clients of further pipelines may have seen a later time. */
+        route->least_ms = 0;
         cake__bundle_grow(route);
+    }
     cake__route_compute(route, divide_item, send_parts);
 }
 

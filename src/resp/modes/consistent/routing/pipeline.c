@@ -283,6 +283,7 @@ void cake__pipeline_step(cake__routing_t *route)
     CAKE_ASSERT(route->answered < route->unit_count && !first->is_done);
     if (route->trail.len == 0)
         cake__route_clear_parts(route);
+    route->least_ms = route->awaits_time ? route->least_ms : 0;
     cake__pipeline_choose_paths(route);
     CAKE__OPEN_UNITS_FOR_EACH(unit, route, route->answered)
     {

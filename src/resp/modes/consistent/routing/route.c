@@ -478,15 +478,14 @@ static void send_envelope(cake__route_part_t *part, const cake__envelope_t *enve
 static void stamp_envelope(cake__routing_t *route, cake__envelope_t *envelope)
 {
     cake__consistent_t *consistent = route->consistent;
-    const uint64_t now_ms = cake__shards_time_ms(consistent);
     if (route->shares_time && cake__cluster_time_is_known(consistent->groups)) {
-        route->least_ms = route->awaits_time ? route->least_ms : now_ms;
+        route->least_ms = route->least_ms != 0 ? route->least_ms : cake__shards_time_ms(consistent);
         envelope->flags |= CAKE__HAS_LEAST_TIME;
         envelope->least_ms = route->least_ms;
     }
     if (!route->is_timed)
         return;
-    route->begun_ms = route->begun_ms != 0 ? route->begun_ms : now_ms - envelope->waited_ms;
+    route->begun_ms = route->begun_ms != 0 ? route->begun_ms : cake__shards_time_ms(consistent) - envelope->waited_ms;
     envelope->flags |= CAKE__IS_TIMED;
     envelope->begun_ms = route->begun_ms;
     envelope->clock_ms = route->clock_ms;
@@ -633,6 +632,7 @@ int cake__route_continue(cake__routing_t *route)
         return CAKE_ECLOSED;
     route->is_answered = false;
     route->waits = 0;
+    route->awaits_time = false;
     route->start_ns = cake__now_ns(route->consistent->store->env);
     cake__route_launch(route, cake__pipeline_step);
     return 0;

@@ -125,8 +125,8 @@ struct cake__routing {
     bool is_timed;    /* The envelopes have the next two members. */
     uint64_t begun_ms;
     uint64_t clock_ms;
-    uint64_t least_ms;
-    bool awaits_time; /* The route keeps its times until the shard lagging_shard has reached them. */
+    uint64_t least_ms; /* The node had this time when it first sent the current commands, unless the time is 0. */
+    bool awaits_time;  /* The route keeps its times until the shard lagging_shard has reached them. */
     uint16_t lagging_shard;
     bool is_outdated; /* A key has been newer than the time of a script, so the route needs a host's reservations. */
 
