@@ -19,9 +19,7 @@ MAX_FAILED_SHARE = 0.25
 
 # The product has these faults, which the checkers find and count as waivers. Each one must occur in its seeds, so that a
 # waiver cannot outlive its fault. The values are the workload, the first seed and the number of seeds.
-EXPECTED_FAILURES = {
-    "known-polling-of-locks": ("sharded", 13, 1),
-}
+EXPECTED_FAILURES = {}
 
 
 def simulate(bin_dir, workload, first, seeds):

@@ -116,10 +116,8 @@ static int start_node(cake__trial_node_t *node, bool with_seeds)
     int err = cake__node_start_as(&config, &version, &node->node);
     if (err != 0)
         return err;
-    /* Servers and instances prepare their nodes, whereas other programs open one part after the other. The
-     * workload sharded never prepares, because it would lose the rare seed of the waiver known-polling-of-locks. */
-    node->node->is_preparing =
-        trial->redis != NULL || (!cake__has_sharded_workload(trial) && (node->id + node->starts) % 2 == 0);
+    /* Servers and instances prepare their nodes, whereas other programs open one part after the other. */
+    node->node->is_preparing = trial->redis != NULL || (node->id + node->starts) % 2 == 0;
     cake_store_options_t options = {.size = sizeof options, .machine_name = cake__machine_of(node)};
     options.tombstone_min_age_ms = trial->plan.tombstone_min_age_ms;
     options.hole_age_ms = trial->plan.hole_age_ms;

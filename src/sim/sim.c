@@ -69,14 +69,8 @@ static bool is_failed(void *arg)
     if (second != trial->second) {
         trial->second = second;
         trial->second_events = events;
-        trial->has_polling_storm = false;
-        if (cake__has_sharded_workload(trial))
-            cake__count_long_polling(trial);
     }
-    const uint64_t limit = EVENTS_PER_SECOND_MAX * trial->node_count;
-    if (events - trial->second_events > limit && !trial->has_polling_storm)
-        trial->has_polling_storm = cake__has_sharded_workload(trial) && cake__waive_polling_storm(trial);
-    if (events - trial->second_events > (trial->has_polling_storm ? 2 * limit : limit))
+    if (events - trial->second_events > EVENTS_PER_SECOND_MAX * trial->node_count)
         cake__violation(trial, "resources", "event storm: %llu events in one second",
                         (unsigned long long)(events - trial->second_events));
     return cake__has_failed(trial);

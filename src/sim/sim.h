@@ -658,7 +658,6 @@ struct cake_sim {
     uint64_t requests;  /* The built-in clients have sent this many requests for data. */
     uint64_t successes; /* This many of those requests have a result. A failed condition is also a result. */
     uint64_t second, second_events; /* the virtual second under way, and the events before it */
-    bool has_polling_storm;         /* The events of that second have exceeded their limit because of polls. */
     uint64_t hash;
     cake_sim_result_t *result;
     struct cake__picture *picture; /* or NULL */

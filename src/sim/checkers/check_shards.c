@@ -4,14 +4,11 @@
 
 #include "group/replica.h"
 #include "resp/modes/consistent/leader/runner.h"
-#include "resp/modes/consistent/routing/route_parts.h"
 #include "store/frontend.h"
 
 #include <stdio.h>
 
-#define TOLERANCE_PARTS 25u   /* A shard of a database with large buckets may be 4% away from its share. */
-#define STORM_POLLS     2000u /* A poll causes about ten events, so these polls are a tenth of a storm on four nodes. */
-#define LONG_POLLS      20000u /* This many polls count as the known fault, even without a storm of events. */
+#define TOLERANCE_PARTS 25u /* A shard of a database with large buckets may be 4% away from its share. */
 
 const cake__object_t *cake__find_in_shards(const cake__consistent_run_t *run, unsigned db, cake_slice_t key)
 {
@@ -44,31 +41,6 @@ void cake__trace_envelope(const cake__shard_t *shard, const cake__execution_t *e
                   : refusal < CAKE_COUNT_OF(refusals) ? refusals[refusal]
                                                       : "refused",
                   invocation->verdict.flag ? ", true" : "");
-}
-
-/* A shard has no queue, so a request that finds a key locked retries after a random delay of a few milliseconds. */
-static uint64_t count_polls(const cake__trial_t *trial)
-{
-    const cake__consistent_run_t *run = trial->run;
-    uint64_t polls = 0;
-    CAKE__MEMBERS_FOR_EACH(node, trial)
-    {
-        if (node->state != CAKE__IS_UP || run->ports[node->id - 1] == NULL)
-            continue;
-        CAKE_LIST_FOR_EACH(link, &run->ports[node->id - 1]->consistent.sharding.routes)
-        polls += CAKE_CONTAINER_OF(link, cake__routing_t, link)->waits;
-    }
-    return polls;
-}
-
-bool cake__waive_polling_storm(const cake__trial_t *trial)
-{
-    return cake__waive(trial, "known-polling-of-locks", count_polls(trial) >= STORM_POLLS);
-}
-
-void cake__count_long_polling(const cake__trial_t *trial)
-{
-    (void)cake__waive(trial, "known-polling-of-locks", count_polls(trial) >= LONG_POLLS);
 }
 
 /* ---- Owners ------------------------------------------------------------------------------------------------------ */

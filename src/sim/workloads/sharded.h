@@ -154,11 +154,6 @@ void cake__trace_envelope(const cake__shard_t *shard, const cake__execution_t *e
                           cake__execution_outcome_t outcome);
 /* Lists the shards whose leaders have a current shard state, and returns their number. */
 size_t cake__list_leaders(const cake__consistent_run_t *run, const cake__shard_t *out[CAKE__LEADERS_MAX]);
-/* Counts an expected failure and returns true if many requests are polling the locks of the shards at this moment. */
-bool cake__waive_polling_storm(const cake__trial_t *trial);
-
-/* Counts the same fault if the waiting requests have polled very often, even below the limit of events. */
-void cake__count_long_polling(const cake__trial_t *trial);
 void cake__check_owners(cake__consistent_run_t *run);
 bool cake__are_shards_settled(cake__trial_t *trial, char *why, size_t size);
 /* Returns the key from the first shard that has it, or NULL. */
