@@ -195,8 +195,7 @@ static void check_starvation(cake__consistent_run_t *run)
 {
     const cake__demand_t write = {.kind = CAKE__DEMAND_SPREAD, .verb = CAKE__RAISE_COUNTER};
     const cake__demand_t script = {.kind = CAKE__DEMAND_SPREAD, .verb = CAKE__FOLLOW_COUNTER};
-    const bool has_rival_script = draw_below(run, 2) == 0 && run->trial->groups->options.timeout_ms * CAKE_NS_PER_MS >=
-                                                                 RIVAL_LATENCIES * run->trial->plan.latency_max_ns;
+    const bool has_rival_script = draw_below(run, 2) == 0;
     cake__demand_t victim = script;
     victim.target = draw_below(run, 3) == 0;
     contest_t contest = {{cake__send_alone(run, draw_node(run), victim, CAKE__PATIENCE_MS)}};
@@ -222,6 +221,7 @@ void cake__end_episodes(cake__consistent_run_t *run)
         cake__require_success(run, draw_node(run), next_program(episode, CAKE__READS_KEYS));
     if (!cake__has_failed(run->trial))
         cake__check_episodes(run, draw_node(run));
-    if (!cake__has_failed(run->trial))
+    if (!cake__has_failed(run->trial) &&
+        run->trial->groups->options.timeout_ms * CAKE_NS_PER_MS >= RIVAL_LATENCIES * run->trial->plan.latency_max_ns)
         check_starvation(run);
 }
