@@ -45,9 +45,11 @@ static bool bound_median(const cake__group_replica_t *replica, cake__epoch_range
     return cake__raft_config_is_quorum(config, near);
 }
 
-static int compare_epochs(const void *one, const void *other)
+static void insert_sorted(int64_t *epochs, size_t count, int64_t epoch_ms)
 {
-    return (*(const int64_t *)one > *(const int64_t *)other) - (*(const int64_t *)one < *(const int64_t *)other);
+    for (; count > 0 && epochs[count - 1] > epoch_ms; count--)
+        epochs[count] = epochs[count - 1];
+    epochs[count] = epoch_ms;
 }
 
 /* Bounds the median of the timekeepers that this node hears. Returns false if there is none. */
@@ -59,13 +61,11 @@ static bool bound_timekeepers(const cake_groups_t *groups, cake__epoch_range_t *
     {
         if (peer->heard_ns == 0 || !peer->clock.is_timekeeper || count == CAKE__RAFT_MEMBERS_MAX)
             continue;
-        earliest[count] = peer->clock.cluster_epoch.earliest_ms - ROUNDING_MS;
-        latest[count++] = peer->clock.cluster_epoch.latest_ms;
+        insert_sorted(earliest, count, peer->clock.cluster_epoch.earliest_ms - ROUNDING_MS);
+        insert_sorted(latest, count++, peer->clock.cluster_epoch.latest_ms);
     }
     if (count == 0)
         return false;
-    qsort(earliest, count, sizeof *earliest, compare_epochs);
-    qsort(latest, count, sizeof *latest, compare_epochs);
     *out = (cake__epoch_range_t){earliest[(count - 1) / 2], latest[count / 2]};
     return true;
 }
