@@ -196,6 +196,8 @@ CHANGED_SINCE_0_3_0: list[Change] = [
     Change("access_test.py", "if listed != documented:", "if not listed >= documented:", "there are new commands"),
 ]
 
+NEW_COMMANDS = Change("http/access_test.py", "if listed != documented:", "if not listed >= documented:",
+                      "there are new commands")
 ACROSS_SLOTS = "a sharded database now runs commands and scripts across slots"
 
 CHANGED_SINCE_0_4_0: list[Change] = [
@@ -246,7 +248,7 @@ CHANGED_SINCE_0_4_0: list[Change] = [
     Change("operations/shards_backup_test.py", """ and "is sharded" in str(replica("SYNC"))""", "",
            "an RDB download now includes sharded databases"),
     *allow_binary_keys("operations/files_test.py"),
-    Change("http/access_test.py", "if listed != documented:", "if not listed >= documented:", "there are new commands"),
+    NEW_COMMANDS,
     Change("operations/redis_command_test.py",
            """        refused(check(cluster, conf=conf), 2, "another password")\n""",
            """        assert check(cluster, conf=conf).status == 0\n""", "redis.conf may define users"),
@@ -268,7 +270,8 @@ CHANGED_SINCE_0_4_0: list[Change] = [
            "__context__, asyncio.CancelledError", "asyncio.timeout sets no cause in the Python 3.11.2 of Debian 12"),
 ]
 
-CHANGED_SINCE_0_5_0: list[Change] = [DAMAGED_INDEX, LMDB_RECORDS, announce_redis_port("redis/consistent_server_test.py")]
+CHANGED_SINCE_0_5_0: list[Change] = [DAMAGED_INDEX, LMDB_RECORDS, NEW_COMMANDS,
+                                     announce_redis_port("redis/consistent_server_test.py")]
 
 CHANGES = {"0.1.0": CHANGED_SINCE_0_1_0, "0.2.0": CHANGED_SINCE_0_2_0, "0.3.0": CHANGED_SINCE_0_3_0,
            "0.4.0": CHANGED_SINCE_0_4_0, "0.5.0": CHANGED_SINCE_0_5_0}
