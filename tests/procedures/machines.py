@@ -33,7 +33,7 @@ class Outcome:
 
 
 class Machine(Node):
-    def __init__(self, cluster: Cluster, node_id: int, program: str, seeds: Callable[[], list["Machine"]]) -> None:
+    def __init__(self, cluster: Cluster, node_id: int, program: str, seeds: Callable[[], list[Machine]]) -> None:
         super().__init__(cluster, node_id)
         self.dir = cluster.dir / f"node-{node_id}-{self.http}"
         self.data = self.dir / "var/lib/datacake"
@@ -91,7 +91,7 @@ class Machine(Node):
             case _:
                 raise AssertionError(f"the test cannot imitate {command!r}")
 
-    def shell(self, block: str, through: "Machine", kill_after_s: float | None = None) -> Outcome:
+    def shell(self, block: str, through: Machine, kill_after_s: float | None = None) -> Outcome:
         """Runs a block until its first error. Commands without an address go to the node `through`."""
         script = manual.adapt(block, self.id, self.url, self.dir)
         environment = ENVIRONMENT | {"PATH": f"{self.dir}/bin:{os.environ['PATH']}", "DATACAKE_HTTP": through.url}

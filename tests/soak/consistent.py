@@ -97,7 +97,7 @@ def store_reply(operation: Operation, reply: Any) -> None:
 class Caller(threading.Thread):
     """A caller is a client that always uses the same node, and never repeats a command."""
 
-    def __init__(self, soak: "Consistent", number: int) -> None:
+    def __init__(self, soak: Consistent, number: int) -> None:
         super().__init__(daemon=True)
         self.soak, self.node = soak, soak.nodes[number % len(soak.nodes)]
         self.random = random.Random(f"{soak.options.seed}/{number}")

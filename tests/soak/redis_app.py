@@ -112,7 +112,7 @@ class Trial:
         for node in self.nodes:
             node.start([other.id for other in self.nodes if other is not node])
             with open(node.dir / "site-log", "wb") as log:
-                words = [sys.executable, pathlib.Path(__file__).with_name("django_site.py"), node.address]
+                words = [sys.executable, str(pathlib.Path(__file__).with_name("django_site.py")), node.address]
                 self.sites.append(subprocess.Popen(words, stdout=subprocess.PIPE, stderr=log,
                                                    preexec_fn=die_with_parent))  # noqa: PLW1509 (no threads yet)
         versions = {site.stdout.readline().decode().strip() for site in self.sites if site.stdout}

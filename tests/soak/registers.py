@@ -50,7 +50,7 @@ def new_id() -> str:
 
 
 class Client(threading.Thread):
-    def __init__(self, soak: "Registers", number: int) -> None:
+    def __init__(self, soak: Registers, number: int) -> None:
         super().__init__(daemon=True)
         self.soak, self.number, self.random = soak, number, random.Random(f"{soak.options.seed}/{number}")
         self.is_idle, self.is_over = True, False

@@ -43,7 +43,7 @@ Documents = dict[tuple[str, str], tuple[str, int]]  # This is the form that hist
 class QuorumClient(Client):
     """Like a load balancer, a client uses a new node when the node is ready, and leaves a node that drains."""
 
-    soak: "ShardedKeyspace"
+    soak: ShardedKeyspace
 
     def choose_level(self) -> str:
         return "quorum"

@@ -81,9 +81,9 @@ def value_of(resident: str) -> bytes:
 class Teller(Caller):
     """A teller changes its node at random, and leaves a node that drains."""
 
-    soak: "Sharding"
+    soak: Sharding
 
-    def __init__(self, soak: "Sharding", number: int) -> None:
+    def __init__(self, soak: Sharding, number: int) -> None:
         super().__init__(soak, number)
         self.counter = f"counter:{number}"
         self.count = 0  # The counter has at least this value.

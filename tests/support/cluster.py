@@ -85,7 +85,7 @@ class Node(Server):
     """A node keeps its ports and its directory across restarts. Changes to `program` and `flags` apply to the next
     start."""
 
-    def __init__(self, cluster: "Cluster", node_id: int, *flags: Word) -> None:
+    def __init__(self, cluster: Cluster, node_id: int, *flags: Word) -> None:
         super().__init__(f"node {node_id}", cluster.dir / f"node-{node_id}")
         self.cluster, self.id, self.flags = cluster, node_id, flags
         self.listen, self.http = free_port(), free_port()

@@ -1,7 +1,6 @@
 """Measures the peak memory of a node during one request."""
 import pathlib
 from collections.abc import Callable
-from typing import TypeVar
 
 from support.cluster import Cluster, Node
 from support.servers import memory_bytes
@@ -9,7 +8,6 @@ from support.servers import memory_bytes
 MIB = 2**20
 RATIO = 10
 ALLOWANCE = 8 * MIB  # The first large request touches code, thread stacks and buffers that later requests reuse.
-Result = TypeVar("Result")
 
 
 def start_node(cluster: Cluster) -> Node:
@@ -19,7 +17,7 @@ def start_node(cluster: Cluster) -> Node:
     return node
 
 
-def measure(node: Node, request: Callable[[], Result]) -> tuple[Result, int]:
+def measure[Result](node: Node, request: Callable[[], Result]) -> tuple[Result, int]:
     """Returns the result of the request, and the number of bytes by which the resident size has grown at its peak."""
     assert node.process
     pid = node.process.pid

@@ -10,7 +10,7 @@ import socket
 import subprocess
 import time
 from collections.abc import Callable
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 PATIENCE_S = int(os.environ.get("DATACAKE_PATIENCE_S", "120"))  # The limit is this high because sanitizers are slow.
 ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith("DATACAKE_")}
@@ -20,10 +20,8 @@ RESERVATIONS: list[socket.socket] = []
 LIBC = ctypes.CDLL(None)
 PR_SET_PDEATHSIG = 1
 
-Value = TypeVar("Value")
 
-
-def poll(condition: Callable[[], Value], seconds: float, step_s: float = 0.1, max_step_s: float = 0) -> Value:
+def poll[Value](condition: Callable[[], Value], seconds: float, step_s: float = 0.1, max_step_s: float = 0) -> Value:
     """Returns the first true result of the condition, or its last result when the time is up.
 
     The pause between two polls is step_s. It grows up to max_step_s, but never beyond 4% of the time waited so far."""

@@ -18,7 +18,7 @@ from ._sharding import DatabaseShards, ShardCheck
 from ._shards import Shards
 from ._storage import StorageBackend
 from ._store import Keyspace
-from ._values import BYTES, TLS, Codec, Duration, Level, Member, Path, V
+from ._values import BYTES, TLS, Codec, Duration, Level, Member, Path
 from ._waiting import block
 from ._watch import MemberWatch
 
@@ -38,13 +38,13 @@ class Extension:
         """
         return type(self).__name__
 
-    def start(self, node: "Node") -> None:
+    def start(self, node: Node) -> None:
         """Start the extension. The node is running, but may not have caught up with its cluster yet.
 
         If this method raises an exception, the extension is not added and :meth:`stop` is not called.
         """
 
-    def stop(self, node: "Node") -> None:
+    def stop(self, node: Node) -> None:
         """Undo what :meth:`start` did. The store, the network and the extensions that started earlier still work."""
 
 
@@ -141,7 +141,8 @@ class Node:
     @overload
     def keyspace(self, name: str, *, level: Level = ..., read_level: Level = ...) -> Keyspace[bytes]: ...
     @overload
-    def keyspace(self, name: str, codec: Codec[V], *, level: Level = ..., read_level: Level = ...) -> Keyspace[V]: ...
+    def keyspace[V](self, name: str, codec: Codec[V], *, level: Level = ...,
+                    read_level: Level = ...) -> Keyspace[V]: ...
     def keyspace(self, name: str, codec: Codec[Any] = BYTES, *, level: Level = Level.QUORUM,
                  read_level: Level = Level.NONE) -> Keyspace[Any]:
         """Return the keyspace with this name. A keyspace is created by the first write to it.
@@ -156,7 +157,7 @@ class Node:
     @overload
     def register(self, keyspace: str, key: str) -> Register[bytes]: ...
     @overload
-    def register(self, keyspace: str, key: str, codec: Codec[V]) -> Register[V]: ...
+    def register[V](self, keyspace: str, key: str, codec: Codec[V]) -> Register[V]: ...
     def register(self, keyspace: str, key: str, codec: Codec[Any] = BYTES) -> Register[Any]:
         """Return the register with this keyspace name and key. The register does not have to exist.
 
@@ -169,7 +170,7 @@ class Node:
     @overload
     def database(self, number: int = 0) -> Database[bytes]: ...
     @overload
-    def database(self, number: int, codec: Codec[V]) -> Database[V]: ...
+    def database[V](self, number: int, codec: Codec[V]) -> Database[V]: ...
     def database(self, number: int = 0, codec: Codec[Any] = BYTES) -> Database[Any]:
         """Return the consistent Redis database with this number, from 0 to 15.
 
@@ -226,7 +227,7 @@ class Node:
     @overload
     def client(self, service: str, *, timeout: Duration | None = ...) -> Client[bytes]: ...
     @overload
-    def client(self, service: str, codec: Codec[V], *, timeout: Duration | None = ...) -> Client[V]: ...
+    def client[V](self, service: str, codec: Codec[V], *, timeout: Duration | None = ...) -> Client[V]: ...
     def client(self, service: str, codec: Codec[Any] = BYTES, *, timeout: Duration | None = 10) -> Client[Any]:
         """Return a client that calls the RPC service with this name on any node.
 
@@ -381,7 +382,7 @@ class Node:
     @overload
     def publish(self, name: str, value: bytes) -> None: ...
     @overload
-    def publish(self, name: str, value: V, codec: Codec[V]) -> None: ...
+    def publish[V](self, name: str, value: V, codec: Codec[V]) -> None: ...
     def publish(self, name: str, value: Any, codec: Codec[Any] = BYTES) -> None:
         """Publish metadata about this node, such as its role, to all members by gossip.
 
@@ -400,7 +401,7 @@ class Node:
     @overload
     def published(self, name: str) -> dict[int, bytes]: ...
     @overload
-    def published(self, name: str, codec: Codec[V]) -> dict[int, V]: ...
+    def published[V](self, name: str, codec: Codec[V]) -> dict[int, V]: ...
     def published(self, name: str, codec: Codec[Any] = BYTES) -> dict[int, Any]:
         """Return the metadata with this name by node ID, for all members that are up and publish the name.
 

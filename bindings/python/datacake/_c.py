@@ -7,7 +7,7 @@ import platform
 from typing import Any, NamedTuple
 
 from . import errors
-from ._values import Codec, Duration, Entry, V
+from ._values import Codec, Duration, Entry
 
 try:
     from ._native import ffi, lib
@@ -92,14 +92,14 @@ def key(of: str) -> Key:
     return Key(data)
 
 
-def dump(codec: Codec[V], value: V) -> bytes:
+def dump[V](codec: Codec[V], value: V) -> bytes:
     data = codec.dumps(value)
     if not isinstance(data, (str, bytes, bytearray, memoryview)):
         raise TypeError(f"the codec's dumps() must return bytes or str, not {type(data).__name__}")
     return data.encode() if isinstance(data, str) else bytes(data)  # a codec may use its buffer again
 
 
-def codec(given: Codec[V]) -> Codec[V]:
+def codec[V](given: Codec[V]) -> Codec[V]:
     if not (hasattr(given, "dumps") and hasattr(given, "loads")):
         raise TypeError(f"a codec must have dumps() and loads(), like json or datacake.TEXT; got {given!r}")
     return given
@@ -162,13 +162,13 @@ class Letter(NamedTuple):
     key: bytes = b""
     value: bytes = b""
     note: bytes = b""
-    outcomes: tuple["Outcome", ...] = ()
+    outcomes: tuple[Outcome, ...] = ()
 
-    def checked(self) -> "Letter":
+    def checked(self) -> Letter:
         check(self.err, decode(self.note))
         return self
 
-    def entry(self, key: str, codec: Codec[V]) -> Entry[V]:
+    def entry[V](self, key: str, codec: Codec[V]) -> Entry[V]:
         return Entry(key, codec.loads(self.value), self.version, self.expires)
 
     @property

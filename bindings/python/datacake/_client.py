@@ -1,13 +1,12 @@
 """The blocking version of the RPC client."""
 from collections.abc import Generator, Iterable
-from typing import Generic
 
-from ._values import Duration, Level, V
+from ._values import Duration, Level
 from ._waiting import block, block_each
 from .aio import _client
 
 
-class Client(Generic[V]):
+class Client[V]:
     """Calls the methods of one RPC service on any node of the cluster. :meth:`Node.client` returns this object.
 
     The attribute ``service`` is the name of the service.
@@ -45,7 +44,7 @@ class Client(Generic[V]):
         return block(self._aio.call_many(nodes, method, request, timeout=timeout))
 
     def stream(self, node: int, method: str, requests: Iterable[V] = (), *, timeout: Duration | None = None,
-               raw: bool = False) -> Generator[V, None, None]:
+               raw: bool = False) -> Generator[V]:
         """Call a streaming method, and yield its responses while a separate thread sends the requests.
 
         The call starts with the iteration. Closing the generator cancels the call. The exceptions are those of

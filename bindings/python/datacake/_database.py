@@ -1,16 +1,14 @@
 """Blocking access to the consistent Redis databases."""
 from collections.abc import Iterator
-from typing import Any, Generic, TypeVar, overload
+from typing import Any, overload
 
 from . import aio
-from ._values import Duration, Entry, V
+from ._values import Duration, Entry
 from ._waiting import block, block_each
 from .aio._database import Transaction
 
-T = TypeVar("T")
 
-
-class Database(Generic[V]):
+class Database[V]:
     """A consistent Redis database. Get one from :meth:`Node.database`.
 
     The keys are those that Redis clients see. All methods are linearizable, and need a majority of the replicas. A
@@ -37,7 +35,7 @@ class Database(Generic[V]):
     @overload
     def get(self, key: str) -> V | None: ...
     @overload
-    def get(self, key: str, default: T) -> V | T: ...
+    def get[T](self, key: str, default: T) -> V | T: ...
     def get(self, key: str, default: Any = None) -> Any:
         """Return the value of a string, or ``default`` if the key does not exist."""
         return block(self._aio.get(key, default))

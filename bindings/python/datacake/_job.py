@@ -1,13 +1,11 @@
 """Runs a long blocking call of the library on a thread of its own."""
 import concurrent.futures
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from . import _c
 from ._c import ffi, lib
 from ._progress import Progress, Reporter
-
-T = TypeVar("T")
 
 
 class Job:
@@ -20,7 +18,7 @@ class Job:
         self.reporter = Reporter(progress)
         self.state = ffi.new("backup_job_t *", {"gate": gate})
 
-    async def run(self, work: Callable[[], T]) -> T:
+    async def run[T](self, work: Callable[[], T]) -> T:
         executor = concurrent.futures.ThreadPoolExecutor(1, "datacake-job")
         future = executor.submit(lambda: self._work(work))
         future.add_done_callback(self.reporter.finish)
@@ -35,7 +33,7 @@ class Job:
             raise
         return future.result()
 
-    def _work(self, work: Callable[[], T]) -> T:
+    def _work[T](self, work: Callable[[], T]) -> T:
         self.state.handle = handle = ffi.new_handle(self)
         result = work()
         del handle  # The callbacks have needed it until now.

@@ -1,16 +1,14 @@
 """Blocking registers and locks."""
 import threading
 from collections.abc import Callable
-from typing import Any, Generic, Self, TypeVar, overload
+from typing import Any, Self, overload
 
 from . import aio
-from ._values import Duration, Entry, V
+from ._values import Duration, Entry
 from ._waiting import block
 
-T = TypeVar("T")
 
-
-class Register(Generic[V]):
+class Register[V]:
     """A linearizable key: all operations on it, from all nodes, take effect in a single order.
 
     Get a register from :meth:`Node.register`. Every operation requires a majority of the acceptors, and raises
@@ -32,7 +30,7 @@ class Register(Generic[V]):
     @overload
     def get(self) -> V | None: ...
     @overload
-    def get(self, default: T) -> V | T: ...
+    def get[T](self, default: T) -> V | T: ...
     def get(self, default: Any = None) -> Any:
         """Return the current value, or ``default`` if the register does not exist."""
         return block(self._aio.get(default))

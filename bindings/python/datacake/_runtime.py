@@ -26,7 +26,7 @@ _READS = ("store_get", "store_scan", "map_", "set_", "sorted_", "list_")
 _SHARD_ERRORS = (lib.CAKE_ENOTENOUGHNODES, lib.CAKE_ECONSISTENCY, lib.CAKE_EUNAVAILABLE)
 _OUTSIDE_STORE = ("register", "lock_", "group", "consistent")  # These functions do not use the backend of the store.
 _log = logging.getLogger("datacake")
-_running: set["Runtime"] = set()
+_running: set[Runtime] = set()
 
 
 def through(gate: Any, function: str, *arguments: Any) -> int:

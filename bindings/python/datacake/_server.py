@@ -23,7 +23,7 @@ from ._values import BYTES, Duration
 from ._waiting import block, block_each, is_blocking, start_thread
 
 _log = logging.getLogger("datacake")
-_current: contextvars.ContextVar[tuple["_Server", int, int]] = contextvars.ContextVar("datacake.current_call")
+_current: contextvars.ContextVar[tuple[_Server, int, int]] = contextvars.ContextVar("datacake.current_call")
 
 
 class Call:

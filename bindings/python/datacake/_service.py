@@ -3,13 +3,13 @@ import functools
 import inspect
 import re
 from collections.abc import Callable
-from typing import Any, NamedTuple, TypeVar, overload
+from typing import Any, NamedTuple, overload
 
 from . import _c, errors
 from ._c import lib
 from ._values import BYTES, Codec
 
-F = TypeVar("F", bound=Callable[..., Any])
+type Handler = Callable[..., Any]
 
 
 def rpc_name(name: str) -> str:
@@ -57,10 +57,10 @@ class Service:
         return f"<Service {self.name} with methods {list(self._methods)}>"
 
     @overload
-    def method(self, handler: F, /, *, name: str | None = ..., codec: Codec[Any] | None = ...) -> F: ...
+    def method[F: Handler](self, handler: F, /, *, name: str | None = ..., codec: Codec[Any] | None = ...) -> F: ...
     @overload
-    def method(self, handler: None = ..., /, *, name: str | None = ...,
-               codec: Codec[Any] | None = ...) -> Callable[[F], F]: ...
+    def method[F: Handler](self, handler: None = ..., /, *, name: str | None = ...,
+                                      codec: Codec[Any] | None = ...) -> Callable[[F], F]: ...
     def method(self, handler: Any = None, /, *, name: str | None = None, codec: Codec[Any] | None = None) -> Any:
         """Decorate a function that accepts one request and returns one response.
 
@@ -73,11 +73,11 @@ class Service:
         return define if handler is None else define(handler)
 
     @overload
-    def stream(self, handler: F, /, *, name: str | None = ..., codec: Codec[Any] | None = ...,
-               raw: bool = ...) -> F: ...
+    def stream[F: Handler](self, handler: F, /, *, name: str | None = ..., codec: Codec[Any] | None = ...,
+                                      raw: bool = ...) -> F: ...
     @overload
-    def stream(self, handler: None = ..., /, *, name: str | None = ..., codec: Codec[Any] | None = ...,
-               raw: bool = ...) -> Callable[[F], F]: ...
+    def stream[F: Handler](self, handler: None = ..., /, *, name: str | None = ..., codec: Codec[Any] | None = ...,
+                                      raw: bool = ...) -> Callable[[F], F]: ...
     def stream(self, handler: Any = None, /, *, name: str | None = None, codec: Codec[Any] | None = None,
                raw: bool = False) -> Any:
         """Decorate a generator that accepts an iterator of requests and yields responses.
@@ -91,7 +91,8 @@ class Service:
         define = functools.partial(self._define, name=name, codec=codec, is_stream=True, raw=raw)
         return define if handler is None else define(handler)
 
-    def _define(self, handler: F, *, name: str | None, codec: Codec[Any] | None, is_stream: bool, raw: bool) -> F:
+    def _define[F: Handler](self, handler: F, *, name: str | None, codec: Codec[Any] | None, is_stream: bool,
+                            raw: bool) -> F:
         if not callable(handler):
             raise TypeError(f"a handler must be a function, not {handler!r}; to name a method, pass name=")
         name = rpc_name(getattr(handler, "__name__", "") if name is None else name)

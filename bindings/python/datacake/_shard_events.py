@@ -1,14 +1,14 @@
 """The values of the calls on single shards."""
 import dataclasses
-from typing import Generic, Literal
+from typing import Literal
 
-from ._values import Change, V
+from ._values import Change
 
 ShardEventKind = Literal["change", "reset", "gained", "caught_up", "progress", "lost"]
 
 
 @dataclasses.dataclass(frozen=True)
-class ShardEvent(Generic[V]):
+class ShardEvent[V]:
     """An event of a :class:`ShardWatch`.
 
     :param kind: ``"change"`` if a document has changed. ``"gained"`` if the node has a new shard, whose documents

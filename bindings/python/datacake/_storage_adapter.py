@@ -216,7 +216,7 @@ class Adapter:
             raise RuntimeError(f"write has stored rows although it raised {reason}; restart the node to load them")
         self._doubt = None
 
-    def _page(self, keyspace: str, start: bytes, limit: int) -> Generator[Row, None, None]:
+    def _page(self, keyspace: str, start: bytes, limit: int) -> Generator[Row]:
         rows = iter(self._backend.scan(keyspace, start, limit))
         try:
             for row in rows:
@@ -229,7 +229,7 @@ class Adapter:
                 rows.close()
 
     def _rows(self, keyspace: str, prefix: bytes, after: bytes = b"",
-              skip_key: Any = None) -> Generator[Row, None, None]:
+              skip_key: Any = None) -> Generator[Row]:
         """Yield the rows of a range. skip_key is the result of cake_scan_skip_key, which the consumer may change."""
         start, limit = max(prefix, after and after + b"\0"), _FIRST_PAGE_ROWS
         while True:

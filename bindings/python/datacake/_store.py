@@ -5,7 +5,7 @@ from typing import Any
 
 from . import _c, aio
 from ._shard_events import ShardRoute
-from ._values import Duration, Entry, Level, V
+from ._values import Duration, Entry, Level
 from ._waiting import block, block_each
 from ._watch import ShardWatch, Watch
 from .aio._store import Batch, Collection
@@ -14,21 +14,21 @@ _NO_DEFAULT = object()
 
 
 # The usual views look up each key again, and would fail at one that another node has deleted meanwhile.
-class _Items(ItemsView[str, V]):
-    _mapping: "_Mapping[V]"
+class _Items[V](ItemsView[str, V]):
+    _mapping: _Mapping[V]
 
     def __iter__(self) -> Iterator[tuple[str, V]]:
         return ((entry.key, entry.value) for entry in self._mapping.scan())
 
 
-class _Values(ValuesView[V]):
-    _mapping: "_Mapping[V]"
+class _Values[V](ValuesView[V]):
+    _mapping: _Mapping[V]
 
     def __iter__(self) -> Iterator[V]:
         return (entry.value for entry in self._mapping.scan())
 
 
-class _Mapping(MutableMapping[str, V]):
+class _Mapping[V](MutableMapping[str, V]):
     """The methods that keyspaces, maps and sorted sets share. Reads use this node's copy."""
 
     def __init__(self, collection: Collection[V]) -> None:
@@ -173,7 +173,7 @@ class _Mapping(MutableMapping[str, V]):
         block(self._aio.clear(level=level))
 
 
-class Map(_Mapping[V]):
+class Map[V](_Mapping[V]):
     """A collection of fields and values that several nodes can change concurrently.
 
     Get a map from :meth:`Keyspace.map`. Changes to different fields are all kept. Of two changes to the same field, the
@@ -236,7 +236,7 @@ class Set(MutableSet[str]):
         self.name = members.name
 
     @classmethod
-    def _from_iterable(cls, members: Iterable[str]) -> set[str]:
+    def _from_iterable[T](cls, members: Iterable[T]) -> set[T]:
         return set(members)  # what &, | and - give
 
     def __contains__(self, member: object) -> bool:
@@ -363,7 +363,7 @@ class Counter:
     __int__ = get
 
 
-class Keyspace(_Mapping[V]):
+class Keyspace[V](_Mapping[V]):
     """A named set of documents, of which every node has a copy unless the keyspace is sharded.
 
     Get a keyspace from :meth:`Node.keyspace`. If two nodes write the same key, the write with the later timestamp wins

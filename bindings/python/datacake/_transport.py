@@ -26,8 +26,9 @@ _CLASSES: dict[str, type[errors.Error]] = {
 _CODES = {_c.text(lib.cake_err_name(code)): code for code in range(-1, -128, -1)}
 _NAME_OF_CLASS = {kind: name for name, kind in reversed(_CLASSES.items())}
 # These classes have no error code of their own, so the message of the error starts with their name.
-_PREFIXES = {kind: f"datacake.{kind.__name__}: "
-             for kind in (errors.LockLostError, errors.RejectedError, errors.StateMachineError)}
+_PREFIXES: dict[type[errors.Error], str] = {
+    kind: f"datacake.{kind.__name__}: "
+    for kind in (errors.LockLostError, errors.RejectedError, errors.StateMachineError)}
 
 new_id = itertools.count(1).__next__
 

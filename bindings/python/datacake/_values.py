@@ -3,9 +3,8 @@ import dataclasses
 import datetime
 import enum
 import os
-from typing import Generic, Literal, Protocol, TypeVar
+from typing import Literal, Protocol, TypeVar
 
-V = TypeVar("V")
 Duration = float | datetime.timedelta  # a number is seconds
 Path = str | os.PathLike[str]
 
@@ -33,7 +32,7 @@ class Level(enum.Enum):
     ALL = 7
 
 
-class Codec(Protocol[V]):
+class Codec[V](Protocol):
     """The protocol for objects that convert values to and from bytes.
 
     Any object with ``dumps`` and ``loads`` is a codec, including the module ``json``. The package provides
@@ -80,7 +79,7 @@ TEXT: Codec[str] = _Text()
 
 
 @dataclasses.dataclass(frozen=True)
-class Entry(Generic[V]):
+class Entry[V]:
     """A value together with its key and metadata.
 
     :param key: The key of the value.
@@ -149,7 +148,7 @@ class TLS:
 
 
 @dataclasses.dataclass(frozen=True)
-class Put(Entry[V]):
+class Put[V](Entry[V]):
     """A watch event which reports that a document was written. It has the same attributes as :class:`Entry`."""
 
 
@@ -188,5 +187,6 @@ class Reset:
     """
 
 
+V = TypeVar("V")  # With a type statement, `typing.get_args(Change)` would no longer return the events.
 Change = Put[V] | Delete | Changed | Reset
 """The union of the events that a :class:`Watch` returns."""

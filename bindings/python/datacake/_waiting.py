@@ -13,21 +13,20 @@ import queue
 import threading
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from typing import Any, TypeVar
+from typing import Any
 
 from . import errors
 from ._c import seconds
 from ._values import Duration
 
-T = TypeVar("T")
 Deliver = Callable[[Any], None]  # any thread may call it, also when nobody waits any more
 
 is_blocking = contextvars.ContextVar("datacake.is_blocking", default=False)
 
 
 class _ThreadStarts:
-    """Before version 3.11.6, Python crashes if a thread begins to run while the interpreter is being finalized. The exit
-    therefore waits for a start that is in progress. Only the main thread, which finalizes, may start threads afterward.
+    """Python cannot start a thread while the interpreter is being finalized. The exit therefore waits for a start that
+    is in progress. Only the main thread, which finalizes, may start threads afterward.
     """
 
     def __init__(self) -> None:
@@ -52,7 +51,7 @@ class _ThreadStarts:
 start_thread = _ThreadStarts().start
 
 
-def block(operation: Awaitable[T]) -> T:
+def block[T](operation: Awaitable[T]) -> T:
     context = contextvars.copy_context()
     context.run(is_blocking.set, True)
     try:
@@ -62,7 +61,7 @@ def block(operation: Awaitable[T]) -> T:
     raise AssertionError("a blocking operation was suspended")
 
 
-def block_each(items: AsyncIterator[T]) -> Iterator[T]:
+def block_each[T](items: AsyncIterator[T]) -> Iterator[T]:
     with contextlib.suppress(StopAsyncIteration):
         while True:
             yield block(items.__anext__())
@@ -98,7 +97,7 @@ async def delivery(order: Callable[[Deliver], object], timeout: float = math.inf
             timer.cancel()
 
 
-async def briefly(work: Callable[[], T]) -> T:
+async def briefly[T](work: Callable[[], T]) -> T:
     """For what C has only as a blocking call, and ends soon. `work` outlives a cancellation, so it owns its memory."""
     return work() if is_blocking.get() else await asyncio.to_thread(work)
 

@@ -1,14 +1,14 @@
 """Blocking watches of keyspaces and of members."""
-from typing import Generic, Self
+from typing import Self
 
 from . import aio
 from ._shard_events import ShardEvent
-from ._values import Change, Duration, MemberEvent, V
+from ._values import Change, Duration, MemberEvent
 from ._waiting import block
-from .aio._watch import E, Events
+from .aio._watch import Events
 
 
-class _Events(Generic[E]):
+class _Events[E]:
     """The methods that watches of keyspaces and of members have in common."""
 
     def __init__(self, watch: Events[E]) -> None:
@@ -43,7 +43,7 @@ class _Events(Generic[E]):
         self.close()
 
 
-class Watch(_Events[Change[V]]):
+class Watch[V](_Events[Change[V]]):
     """An iterator over the changes to a keyspace, in the order in which this node applies them.
 
     Get a watch from :meth:`Keyspace.watch`. Each event is a :class:`~datacake.Put`, :class:`~datacake.Delete`,
@@ -67,7 +67,7 @@ class Watch(_Events[Change[V]]):
         return self._aio.position
 
 
-class ShardWatch(_Events[ShardEvent[V]]):
+class ShardWatch[V](_Events[ShardEvent[V]]):
     """An iterator over the events of single shards. Each event is a :class:`~datacake.ShardEvent`.
 
     Get a watch from :meth:`Keyspace.watch_shards`. Iteration finishes when the watch or its node is closed. As a

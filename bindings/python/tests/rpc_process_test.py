@@ -56,7 +56,7 @@ class CallsInFlight(unittest.TestCase):
         self.check("")
 
     def test_the_exit_waits_for_a_worker_that_is_starting(self):
-        """The worker's start continues only when the exit has begun. Python 3.11.2 would crash if it ran any later."""
+        """The worker's start continues only when the exit has begun."""
         self.check("""
             import atexit
             entered, exiting, events = threading.Event(), threading.Event(), []

@@ -1,14 +1,11 @@
 """Lets a test wait for a state about which the library sends no notification."""
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
 PATIENCE = 120
 
-Value = TypeVar("Value")
 
-
-def until(condition: Callable[[], Value]) -> Value:
+def until[Value](condition: Callable[[], Value]) -> Value:
     """Poll a condition, and return its first true value."""
     deadline = time.monotonic() + PATIENCE
     while not (value := condition()):

@@ -3,7 +3,7 @@ import asyncio
 import contextlib
 import threading
 from collections.abc import AsyncGenerator, AsyncIterable, Awaitable, Callable, Iterable
-from typing import Any, Generic
+from typing import Any
 
 from .. import _c, errors
 from .._c import lib
@@ -11,14 +11,14 @@ from .._runtime import Runtime
 from .._service import rpc_name
 from .._stream import Stream, check_size
 from .._transport import Pending, new_id
-from .._values import Codec, Duration, Level, V
+from .._values import Codec, Duration, Level
 from .._waiting import block, is_blocking, start_thread
 from ._cluster import node_id
 
 _PATHS_MAX = 1024
 
 
-class Client(Generic[V]):
+class Client[V]:
     """Calls the methods of one RPC service on any node of the cluster. :meth:`Node.client` returns this object.
 
     The attribute ``service`` is the name of the service.
@@ -76,7 +76,7 @@ class Client(Generic[V]):
             raise
 
     async def stream(self, node: int, method: str, requests: Iterable[V] | AsyncIterable[V] = (), *,
-                     timeout: Duration | None = None, raw: bool = False) -> AsyncGenerator[V, None]:
+                     timeout: Duration | None = None, raw: bool = False) -> AsyncGenerator[V]:
         """Call a streaming method, and yield its responses while a separate task sends the requests.
 
         The call starts with the iteration. Closing the generator cancels the call. The exceptions are those of

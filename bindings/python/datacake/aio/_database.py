@@ -1,19 +1,18 @@
 """The consistent Redis databases."""
 import operator
 from collections.abc import AsyncIterator
-from typing import Any, Generic, Self, TypeVar, overload
+from typing import Any, Self, overload
 
 from .. import _c, errors
 from .._c import Letter, ffi, lib
 from .._replies import read_reply
 from .._runtime import Runtime
-from .._values import Codec, Duration, Entry, V
+from .._values import Codec, Duration, Entry
 
-T = TypeVar("T")
 DATABASES = 16
 
 
-class Transaction(Generic[V]):
+class Transaction[V]:
     """Conditions and operations for :meth:`Database.commit`. Each method returns the transaction::
 
         db.commit(datacake.Transaction().if_version("stock", entry.version).put("stock", 4).put("order:17", 1))
@@ -59,7 +58,7 @@ class Transaction(Generic[V]):
         return self
 
 
-class Database(Generic[V]):
+class Database[V]:
     """A consistent Redis database. Get one from :meth:`Node.database`.
 
     The keys are those that Redis clients see. All methods are linearizable, and need a majority of the replicas. A
@@ -90,7 +89,7 @@ class Database(Generic[V]):
     @overload
     async def get(self, key: str) -> V | None: ...
     @overload
-    async def get(self, key: str, default: T) -> V | T: ...
+    async def get[T](self, key: str, default: T) -> V | T: ...
     async def get(self, key: str, default: Any = None) -> Any:
         """Return the value of a string, or ``default`` if the key does not exist."""
         entry = await self.entry(key)
@@ -170,7 +169,7 @@ class Database(Generic[V]):
 
     def _borrowed(self, step: dict[str, Any]) -> dict[str, Any]:
         """Encode the keys and the value of a step. The result keeps those bytes alive."""
-        data = {name: _c.encode(step[name]) for name in ("key", "after") if name in step}
+        data: dict[str, bytes] = {name: _c.encode(step[name]) for name in ("key", "after") if name in step}
         if "value" in step:
             data["value"] = _c.dump(self._codec, step["value"])
         return step | {name: _c.borrowed(piece) for name, piece in data.items()}

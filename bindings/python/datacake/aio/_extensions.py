@@ -23,8 +23,8 @@ if TYPE_CHECKING:
 
 _SECOND_CLOSE_S = 30  # A stop method may be waiting for the thread that calls close() second.
 _logger = logging.getLogger("datacake")
-_open: set["Extensions"] = set()  # The sets of extensions that must be stopped at interpreter exit.
-_closing: contextvars.ContextVar[tuple["Extensions", ...]] = contextvars.ContextVar("datacake.closing", default=())
+_open: set[Extensions] = set()  # The sets of extensions that must be stopped at interpreter exit.
+_closing: contextvars.ContextVar[tuple[Extensions, ...]] = contextvars.ContextVar("datacake.closing", default=())
 
 
 class Extension:
@@ -42,13 +42,13 @@ class Extension:
         """
         return type(self).__name__
 
-    async def start(self, node: "Node") -> None:
+    async def start(self, node: Node) -> None:
         """Start the extension. The node is running, but may not have caught up with its cluster yet.
 
         If this method raises an exception, the extension is not added and :meth:`stop` is not called.
         """
 
-    async def stop(self, node: "Node") -> None:
+    async def stop(self, node: Node) -> None:
         """Undo what :meth:`start` did. The store, the network and the extensions that started earlier still work."""
 
 

@@ -21,7 +21,7 @@ from .._sharding import DatabaseShards, ShardCheck, read_database_shards, read_s
 from .._shards import Shards, read_shards
 from .._storage import StorageBackend
 from .._storage_adapter import Adapter
-from .._values import BYTES, TLS, Codec, Duration, Level, Member, Path, V
+from .._values import BYTES, TLS, Codec, Duration, Level, Member, Path
 from .._waiting import Deadline, briefly
 from ._client import Client
 from ._cluster import Cluster, MemberWatch, node_id
@@ -179,7 +179,8 @@ class Node:
     @overload
     def keyspace(self, name: str, *, level: Level = ..., read_level: Level = ...) -> Keyspace[bytes]: ...
     @overload
-    def keyspace(self, name: str, codec: Codec[V], *, level: Level = ..., read_level: Level = ...) -> Keyspace[V]: ...
+    def keyspace[V](self, name: str, codec: Codec[V], *, level: Level = ...,
+                    read_level: Level = ...) -> Keyspace[V]: ...
     def keyspace(self, name: str, codec: Codec[Any] = BYTES, *, level: Level = Level.QUORUM,
                  read_level: Level = Level.NONE) -> Keyspace[Any]:
         """Return the keyspace with this name. A keyspace is created by the first write to it.
@@ -194,7 +195,7 @@ class Node:
     @overload
     def register(self, keyspace: str, key: str) -> Register[bytes]: ...
     @overload
-    def register(self, keyspace: str, key: str, codec: Codec[V]) -> Register[V]: ...
+    def register[V](self, keyspace: str, key: str, codec: Codec[V]) -> Register[V]: ...
     def register(self, keyspace: str, key: str, codec: Codec[Any] = BYTES) -> Register[Any]:
         """Return the register with this keyspace name and key. The register does not have to exist.
 
@@ -207,7 +208,7 @@ class Node:
     @overload
     def database(self, number: int = 0) -> Database[bytes]: ...
     @overload
-    def database(self, number: int, codec: Codec[V]) -> Database[V]: ...
+    def database[V](self, number: int, codec: Codec[V]) -> Database[V]: ...
     def database(self, number: int = 0, codec: Codec[Any] = BYTES) -> Database[Any]:
         """Return the consistent Redis database with this number, from 0 to 15.
 
@@ -267,7 +268,7 @@ class Node:
     @overload
     def client(self, service: str, *, timeout: Duration | None = ...) -> Client[bytes]: ...
     @overload
-    def client(self, service: str, codec: Codec[V], *, timeout: Duration | None = ...) -> Client[V]: ...
+    def client[V](self, service: str, codec: Codec[V], *, timeout: Duration | None = ...) -> Client[V]: ...
     def client(self, service: str, codec: Codec[Any] = BYTES, *, timeout: Duration | None = 10) -> Client[Any]:
         """Return a client that calls the RPC service with this name on any node.
 
@@ -441,7 +442,7 @@ class Node:
     @overload
     async def publish(self, name: str, value: bytes) -> None: ...
     @overload
-    async def publish(self, name: str, value: V, codec: Codec[V]) -> None: ...
+    async def publish[V](self, name: str, value: V, codec: Codec[V]) -> None: ...
     async def publish(self, name: str, value: Any, codec: Codec[Any] = BYTES) -> None:
         """Publish metadata about this node, such as its role, to all members by gossip.
 
@@ -461,7 +462,7 @@ class Node:
     @overload
     async def published(self, name: str) -> dict[int, bytes]: ...
     @overload
-    async def published(self, name: str, codec: Codec[V]) -> dict[int, V]: ...
+    async def published[V](self, name: str, codec: Codec[V]) -> dict[int, V]: ...
     async def published(self, name: str, codec: Codec[Any] = BYTES) -> dict[int, Any]:
         """Return the metadata with this name by node ID, for all members that are up and publish the name.
 

@@ -3,21 +3,20 @@ import logging
 import queue
 import threading
 from collections.abc import Callable
-from typing import Any, Generic, Self, TypeVar, overload
+from typing import Any, Self, overload
 
 from .. import _c, errors
 from .._c import Letter, ffi, lib
 from .._runtime import Runtime, through
-from .._values import TEXT, Codec, Duration, Entry, V
+from .._values import TEXT, Codec, Duration, Entry
 from .._waiting import Deadline, Deliver, delivery, start_thread
 
-T = TypeVar("T")
 _UPDATE_TRIES = 1000
 _CANCEL_POLL = 0.1  # The event that cancels the wait for a lock is checked at this interval, in seconds.
 _log = logging.getLogger("datacake")
 
 
-class Register(Generic[V]):
+class Register[V]:
     """A linearizable key: all operations on it, from all nodes, take effect in a single order.
 
     Get a register from :meth:`Node.register`. Every operation requires a majority of the acceptors, and raises
@@ -42,7 +41,7 @@ class Register(Generic[V]):
     @overload
     async def get(self) -> V | None: ...
     @overload
-    async def get(self, default: T) -> V | T: ...
+    async def get[T](self, default: T) -> V | T: ...
     async def get(self, default: Any = None) -> Any:
         """Return the current value, or ``default`` if the register does not exist."""
         return entry.value if (entry := await self.entry()) else default
@@ -138,7 +137,7 @@ class _Hold(threading.Thread):
     """Takes a lock, keeps it, and releases it. C does that only by blocking calls, which nobody could interrupt; and
     so a lock that comes after its caller has gone is released, too."""
 
-    def __init__(self, lock: "Lock", deadline: Deadline, cancel: threading.Event | None, taken: Deliver) -> None:
+    def __init__(self, lock: Lock, deadline: Deadline, cancel: threading.Event | None, taken: Deliver) -> None:
         super().__init__(name="datacake-lock", daemon=True)
         self.token = 0
         self.ends: queue.SimpleQueue[Deliver] = queue.SimpleQueue()  # who wants it to end, and to be told

@@ -4,17 +4,16 @@ import contextlib
 import functools
 import struct
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
-from typing import Any, Generic, NamedTuple, TypeVar, overload
+from typing import Any, NamedTuple, overload
 
 from .. import _c, errors
 from .._c import Letter, ffi, lib
 from .._runtime import Runtime
 from .._shard_events import ShardRoute
-from .._values import BYTES, Codec, Duration, Entry, Level, V
+from .._values import BYTES, Codec, Duration, Entry, Level
 from .._waiting import briefly, is_blocking
 from ._watch import ShardWatch, Watch
 
-T = TypeVar("T")
 _PAGE_ROWS, _PAGE_BYTES = 1024, 4 << 20
 _KEY_MAX = 511
 _OF_TYPES = b"\xff"  # begins the keys of counters, maps and sets, and no UTF-8
@@ -33,7 +32,7 @@ class _Edit(NamedTuple):
                 "has_condition": self.if_version is not None, "expected": self.if_version or 0}
 
 
-class Batch(Generic[V]):
+class Batch[V]:
     """A group of puts and deletes that are written atomically when the ``with`` block exits.
 
     Get a batch from the ``batch`` method of a keyspace, map or sorted set. ``batch[key] = value`` and ``del
@@ -71,7 +70,7 @@ class Batch(Generic[V]):
         self._edits.append(edit)
 
 
-class Collection(abc.ABC, Generic[V]):
+class Collection[V](abc.ABC):
     """The methods that keyspaces, maps and sorted sets share. Reads use this node's copy."""
 
     _family: str  # cake_FAMILY_write_async and so on differ only in their first two arguments
@@ -116,7 +115,7 @@ class Collection(abc.ABC, Generic[V]):
     @overload
     async def get(self, key: str) -> V | None: ...
     @overload
-    async def get(self, key: str, default: T) -> V | T: ...
+    async def get[T](self, key: str, default: T) -> V | T: ...
     async def get(self, key: str, default: Any = None) -> Any:
         """Return the value of ``key``, or ``default`` if this node does not have the key."""
         return entry.value if (entry := await self.entry(key)) else default
@@ -236,7 +235,7 @@ class Collection(abc.ABC, Generic[V]):
         return self._runtime.rows(f"{self._family}_scan", *target, scan, lib.on_row, max_bytes=max_bytes)
 
 
-class Keyspace(Collection[V]):
+class Keyspace[V](Collection[V]):
     """A named set of documents, of which every node has a copy unless the keyspace is sharded.
 
     Get a keyspace from :meth:`Node.keyspace`. If two nodes write the same key, the write with the later timestamp wins
@@ -332,23 +331,23 @@ class Keyspace(Collection[V]):
         finally:
             lib.cake_shard_map_free(found[0])
 
-    def counter(self, key: str) -> "Counter":
+    def counter(self, key: str) -> Counter:
         """Return the :class:`Counter` with this key. The counter does not have to exist."""
         return Counter(self, key)
 
-    def map(self, key: str) -> "Map[V]":
+    def map(self, key: str) -> Map[V]:
         """Return the :class:`Map` with this key, which uses the keyspace's codec. The map does not have to exist."""
         return Map(self, key, self._codec)
 
-    def set(self, key: str) -> "Set":
+    def set(self, key: str) -> Set:
         """Return the :class:`Set` with this key. The set does not have to exist."""
         return Set(self, key)
 
-    def sorted_set(self, key: str) -> "SortedSet":
+    def sorted_set(self, key: str) -> SortedSet:
         """Return the :class:`SortedSet` with this key. The sorted set does not have to exist."""
         return SortedSet(self, key, _Score())
 
-    def redis_list(self, key: str) -> "RedisList":
+    def redis_list(self, key: str) -> RedisList:
         """Return the :class:`RedisList` with this key. The list does not have to exist."""
         return RedisList(self, key)
 
@@ -450,7 +449,7 @@ async def _expire_all(keyspace: Keyspace[Any], kind: int, key: str, ttl: Duratio
                                 keyspace.level.value)
 
 
-class Map(Collection[V]):
+class Map[V](Collection[V]):
     """A collection of fields and values that several nodes can change concurrently.
 
     Get a map from :meth:`Keyspace.map`. Changes to different fields are all kept. Of two changes to the same field, the

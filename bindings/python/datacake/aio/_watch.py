@@ -3,16 +3,15 @@ import abc
 import collections
 import weakref
 from collections.abc import Iterable
-from typing import Generic, Literal, Self, TypeVar
+from typing import Literal, Self
 
 from .. import _c, errors
 from .._c import Letter, ffi, lib
 from .._runtime import Runtime, through
 from .._shard_events import ShardEvent, ShardEventKind
-from .._values import Change, Changed, Codec, Delete, Duration, Put, Reset, V
+from .._values import Change, Changed, Codec, Delete, Duration, Put, Reset
 from .._waiting import Deadline, Deliver, delivery
 
-E = TypeVar("E")
 _CREDIT = 128  # changes that may wait for the reader
 _KINDS: tuple[Literal["counter", "map", "set", "sorted_set"], ...] = ("counter", "map", "set", "sorted_set")
 _EVENTS: tuple[ShardEventKind, ...] = ("change", "reset", "gained", "caught_up", "progress", "lost")
@@ -83,7 +82,7 @@ class Feed:
         self.wake()
 
 
-class Events(abc.ABC, Generic[E]):
+class Events[E](abc.ABC):
     """The methods that watches of keyspaces and of members have in common."""
 
     _feed: Feed
@@ -129,7 +128,7 @@ class Events(abc.ABC, Generic[E]):
         self.close()
 
 
-class Watch(Events[Change[V]]):
+class Watch[V](Events[Change[V]]):
     """An iterator over the changes to a keyspace, in the order in which this node applies them.
 
     Get a watch from :meth:`Keyspace.watch`. Each event is a :class:`~datacake.Put`, :class:`~datacake.Delete`,
@@ -166,7 +165,7 @@ class Watch(Events[Change[V]]):
         return None
 
 
-class ShardWatch(Events[ShardEvent[V]]):
+class ShardWatch[V](Events[ShardEvent[V]]):
     """An iterator over the events of single shards. Each event is a :class:`~datacake.ShardEvent`.
 
     Get a watch from :meth:`Keyspace.watch_shards`. Iteration finishes when the watch or its node is closed. As a
@@ -197,7 +196,7 @@ class ShardWatch(Events[ShardEvent[V]]):
         return None
 
 
-def _change(letter: Letter, codec: Codec[V]) -> Change[V]:
+def _change[V](letter: Letter, codec: Codec[V]) -> Change[V]:
     key = _c.decode(letter.key)
     if letter.kind == lib.CHANGE_PUT:
         return Put(key, codec.loads(letter.value), letter.version, letter.expires)
