@@ -42,11 +42,11 @@ class Queue:
 
 
 QUEUES = {
-    "rq": Queue([*PIP, "rq==2.12.0", "redis==8.1.0"], [sys.executable, f"{PROGRAMS}/rq_app.py"],
+    "rq": Queue([*PIP, "rq==3.1.0", "redis==8.2.1"], [sys.executable, f"{PROGRAMS}/rq_app.py"],
                 ["LLEN rq:queue:jobs", "LLEN rq:queue:jobs:intermediate", "ZCARD rq:wip:jobs", "ZCARD rq:failed:jobs"]),
     "celery": Queue([*PIP, "celery[redis]==5.7.0"], [sys.executable, f"{PROGRAMS}/celery_app.py"],
                     ["LLEN celery", "HLEN unacked"]),
-    "bullmq": Queue(["npm", "install", "--ignore-scripts", "--no-audit", "--prefix", ".", "bullmq@6.7.6", "ioredis@5"],
+    "bullmq": Queue(["npm", "install", "--ignore-scripts", "--no-audit", "--prefix", ".", "bullmq@6.9.14", "ioredis@6"],
                     ["node", f"{PROGRAMS}/bullmq_app.js"],
                     ["LLEN bull:jobs:wait", "LLEN bull:jobs:active", "ZCARD bull:jobs:failed"]),
     "sidekiq": Queue(["ruby", "-e", "require 'sidekiq'"], ["ruby", f"{PROGRAMS}/sidekiq_app.rb"],
