@@ -1,5 +1,5 @@
 # Datacake: one target per layer of docs/internals/architecture.md, then the libraries made of them, then the programs.
-cmake_minimum_required(VERSION 3.22)
+cmake_minimum_required(VERSION 4.4)
 set(languages C)
 if(CAKE_PYTHON) # pyproject.toml sets this variable.
   include(CheckLanguage)

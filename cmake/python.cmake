@@ -3,7 +3,7 @@
 
 # Finds Python, and adds a missing compiler or missing Python headers to the list that cake_report_missing prints.
 macro(cake_needs_python)
-  find_package(Python QUIET COMPONENTS Interpreter Development.Module)
+  find_package(Python 3.15 QUIET COMPONENTS Interpreter Development.Module)
   if(NOT CMAKE_C_COMPILER)
     set_property(GLOBAL APPEND PROPERTY cake_missing_python gcc libc6-dev)
   endif()

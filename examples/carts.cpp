@@ -1,5 +1,5 @@
 // Shopping carts on three nodes, in C++: an RPC service, messages with a nested list, a conditional put that is repeated
-// after a conflict, a scan by prefix: c++ -std=c++17 carts.cpp $(pkg-config --cflags --libs datacake)
+// after a conflict, a scan by prefix: c++ -std=c++23 carts.cpp $(pkg-config --cflags --libs datacake)
 #include <datacake/datacake.h>
 
 #include <cstdio>

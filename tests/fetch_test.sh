@@ -28,7 +28,7 @@ cat >"a user/version.c" <<'END'
 int main(void) { return cake_version() == 0; }
 END
 cat >"a user/CMakeLists.txt" <<'END'
-cmake_minimum_required(VERSION 3.22)
+cmake_minimum_required(VERSION 4.4)
 project(user C)
 foreach(own layers manual uv ssl crypto sqlite3)
   add_custom_target(${own})

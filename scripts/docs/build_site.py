@@ -3,13 +3,15 @@
 
 The pages in docs/ are plain Markdown without Sphinx directives. This script copies them to WORK and adds what only
 the site needs: the navigation, which follows the lists in docs/README.md, a page for each example, and the API
-reference, which Doxygen extracts from the headers and autodoc from the Python package. Any warning fails the build."""
+reference, which Doxygen extracts from the headers and autodoc from the Python package. Any warning fails the build.
+The first run installs Sphinx beside WORK."""
 import os
 import pathlib
 import re
 import shutil
 import subprocess
 import sys
+import venv
 
 HERE = pathlib.Path(__file__).resolve().parent
 ROOT = HERE.parent.parent
@@ -55,6 +57,16 @@ def pages() -> dict[str, str]:
     return found
 
 
+def install_sphinx(environment: pathlib.Path) -> pathlib.Path:
+    """Installs Sphinx into the virtual environment, unless it has the required versions. Returns Sphinx's command."""
+    required, installed = HERE / "requirements.txt", environment / "requirements.txt"
+    if not installed.exists() or installed.read_text() != required.read_text():
+        venv.create(environment, clear=True, with_pip=True)
+        subprocess.run([environment / "bin/pip", "install", "--quiet", "--requirement", required], check=True)
+        required.copy(installed)
+    return environment / "bin/sphinx-build"
+
+
 def main(work: pathlib.Path, out: pathlib.Path) -> int:
     for folder in (work, out):
         shutil.rmtree(folder, ignore_errors=True)
@@ -65,8 +77,9 @@ def main(work: pathlib.Path, out: pathlib.Path) -> int:
     for path in files("docs/**/*.png"):
         shutil.copy(ROOT / path, work / "source" / path)
     environment = {**os.environ, "DOXYGEN_OUT": str(work), "PYTHONDONTWRITEBYTECODE": "1"}
-    sphinx = ["sphinx-build", "-q", "-W", "--keep-going", "-j", "auto", "-c", str(HERE), "-d", str(work / "doctrees"),
-              "-D", f"breathe_projects.datacake={work}/xml", str(work / "source"), str(out)]
+    sphinx = [str(install_sphinx(work.with_name("sphinx"))), "-q", "-W", "-j", "auto", "-c", str(HERE),
+              "-d", str(work / "doctrees"), "-D", f"breathe_projects.datacake={work}/xml", str(work / "source"),
+              str(out)]
     for command in (["doxygen", str(HERE / "Doxyfile")], sphinx):
         if subprocess.run(command, cwd=ROOT, env=environment, check=False).returncode != 0:
             return 1

@@ -266,8 +266,6 @@ CHANGED_SINCE_0_4_0: list[Change] = [
            "the test caused a crash by replacing a private function, whose work the library now does"),
     *(Change("../bindings/python/tests/operations_test.py", f"_backup._Job.begin_step{end}",
              f"_progress.Reporter.report{end}", "the test replaces a private function that has moved") for end in ',"'),
-    Change("../bindings/python/tests/interface_test.py", "__cause__, asyncio.CancelledError",
-           "__context__, asyncio.CancelledError", "asyncio.timeout sets no cause in the Python 3.11.2 of Debian 12"),
 ]
 
 CHANGED_SINCE_0_5_0: list[Change] = [DAMAGED_INDEX, LMDB_RECORDS, NEW_COMMANDS,

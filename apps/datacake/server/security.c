@@ -142,7 +142,7 @@ static int read_paths(security_t *security, const args_t *args, const char *cons
 /* The text of a file that begins with a mark or is in UTF-16; false: it is as TLS takes it. */
 static bool has_mark(const char *path)
 {
-    unsigned char head[2] = "--";
+    unsigned char head[2] = {'-', '-'};
     FILE *file = fopen(path, "re");
     size_t len = file == NULL ? 0 : fread(head, 1, sizeof(head), file);
     if (file != NULL)
