@@ -74,6 +74,7 @@ def model(name: str, *arguments: str) -> Step:
 def section_models() -> Iterator[Step]:
     yield model("shard-moves", "one-replica", "grow", "any-epoch", "skip-learner", "skip-former", "erase-immediately")
     yield model("cross-shard-transactions")
+    yield model("shard-queues")
 
 
 def section_sim() -> Iterator[Step]:

@@ -58,7 +58,8 @@
  *   DELETIONS         applies the effect that carries the deletions of moving buckets (types/dataset/deletions.h)
  *   SHARED_LOCKS      lets several prepared transactions read one key (resp/modes/consistent/leader/shard_state.h), and
  *                     reads users with the rule pipeline-order
- *   CLUSTER_TIME      exchanges the cluster time in envelopes (resp/modes/consistent/leader/shared_time.c) */
+ *   CLUSTER_TIME      exchanges the cluster time in envelopes (resp/modes/consistent/leader/shared_time.c)
+ *   WAKEUPS           wakes up the requests that wait for locks (resp/modes/consistent/routing/wakeups.h) */
 #define CAKE__FEATURES(X)                                                                                              \
     X(TELLS, 0, "versions")                                                                                            \
     X(SETTLES, 1, "settling")                                                                                          \
@@ -90,7 +91,8 @@
     X(BACKDATING, 42, "restores of missing keys into shards")                                                          \
     X(DELETIONS, 43, "watches across moves of buckets")                                                                \
     X(SHARED_LOCKS, 44, "ordered pipelines across shards")                                                             \
-    X(CLUSTER_TIME, 45, "one time for all shards")
+    X(CLUSTER_TIME, 45, "one time for all shards")                                                                     \
+    X(WAKEUPS, 46, "queues for locked keys")
 
 typedef enum cake__feature {
 #define CAKE__FEATURE_ENUM(name, bit, text) CAKE__FEATURE_##name = (bit),

@@ -3,14 +3,14 @@
 
 The rules are those of docs/internals/sharding.md. The *host* runs a program against a *transcript* of remote calls and
 their results. The owners of the other keys *probe* or *prepare* those calls. Any request may be late or lost, a node
-may crash or time out, a resolver may suspect a live node, and a leader may lose its reservations.
+may crash or time out, a resolver may suspect a live node, and a leader may lose its pins.
 
 A call that lists, flushes or swaps a database *covers* all shards, and locks each of them as a whole. A swap exchanges
 the two tables of each shard, and gives their keys new owners. A node may route by any earlier map of the owners.
 
 The check knows nothing of the protocol. Some serial order on one server must explain all replies and the final values,
 and respect real time. No lock may remain, and each key must have one owner. The model has no clocks, TTLs, watches,
-moving buckets, rescued shards or reservations of whole shards.
+moving buckets, rescued shards or queues. shard_queues.py checks the progress.
 
 Usage: cross_shard_transactions.py [CASE | MUTANT]...
 The exit status is 0 if all cases pass and all mutants are caught."""
@@ -92,7 +92,7 @@ class State(NamedTuple):
     maps: frozenset[Map] = frozenset({Map()})  # A shard has had each of these maps, so a node may have it too.
     locks: frozenset[Lock] = frozenset()
     commits: frozenset[tuple[int, int]] = frozenset()
-    reservations: frozenset[tuple[int, str, int]] = frozenset()  # Each has a shard, a key and a client.
+    pins: frozenset[tuple[int, str, int]] = frozenset()  # Each has a shard, a key and a client.
     strays: frozenset[Request] = frozenset()  # No node waits for these requests. They arrive at any time, or never.
 
 
@@ -113,7 +113,7 @@ class Part(NamedTuple):
 class Case(NamedTuple):
     clients: list[tuple[int, Program]]  # Each program has a host.
     faults: int
-    reserves: bool = False
+    has_pins: bool = False
     shards: int = SHARDS  # The programs use only so many shards.
 
 
@@ -279,7 +279,7 @@ class Model:
     def is_blocked(self, state: State, request: Request, keys: frozenset[str], effects: Calls) -> bool:
         return self.is_locked(state, request, keys) or any(
             shard == request.shard and holder != request.client and key in dict(effects)
-            for shard, key, holder in state.reservations)
+            for shard, key, holder in state.pins)
 
     def is_outdated(self, shard: Shard, request: Request) -> bool:
         """A covering request names the keys of its shard, and a swap must raise the epoch (leader/swapping.c)."""
@@ -345,9 +345,9 @@ class Model:
             if self.mutant == "lock-only-existing-keys" and WHOLE_SHARD in locked:
                 locked = frozenset(key for key, value in zip(KEYS, shard.values, strict=True) if value)
             state = state._replace(locks=state.locks | {Lock(request._replace(transcript=()), locked, part.effects)})
-        if self.case.reserves:
-            reserved = {(request.shard, key, request.client) for key in part.keys}
-            state = state._replace(reservations=state.reservations | reserved)
+        if self.case.has_pins:
+            pinned = {(request.shard, key, request.client) for key in part.keys}
+            state = state._replace(pins=state.pins | pinned)
         return state, part
 
     def finish(self, state: State, request: Request) -> State:
@@ -376,8 +376,8 @@ class Model:
     # ---- The client's node -------------------------------------------------------------------------------------------
 
     def end(self, state: State, index: int, outcome: str, reply: object = None) -> State:
-        if outcome != "uncertain" and state.reservations:
-            state = state._replace(reservations=frozenset(held for held in state.reservations if held[2] != index))
+        if outcome != "uncertain" and state.pins:
+            state = state._replace(pins=frozenset(held for held in state.pins if held[2] != index))
         return update(state, index, Client(outcome, reply, state.clients[index].predecessors))
 
     def participants(self, request: Request) -> frozenset[int]:
@@ -491,8 +491,8 @@ class Model:
             yield from self.client_steps(state, index)
         for request in state.strays:
             yield self.deliver_stray(state, request)
-        for shard in {held[0] for held in state.reservations}:
-            yield state._replace(reservations=frozenset(held for held in state.reservations if held[0] != shard))
+        for shard in {held[0] for held in state.pins}:
+            yield state._replace(pins=frozenset(held for held in state.pins if held[0] != shard))
         yield from self.repairs(state)
 
     def tidy(self, state: State) -> State:
@@ -592,7 +592,7 @@ def store_total(key: str) -> Program:
 CASES = {
     "opposite-orders": Case([(0, transfer("a0", "a1")), (1, transfer("a1", "a0"))], faults=2),
     "write-skew": Case([(0, copy("a1", "a0")), (1, copy("a0", "a1"))], faults=1),
-    "reservations": Case([(0, copy("a1", "a0")), (1, copy("a0", "a1"))], faults=0, reserves=True),
+    "pins": Case([(0, copy("a1", "a0")), (1, copy("a0", "a1"))], faults=0, has_pins=True),
     "computed-key": Case([(0, follow("a1", "a2", "b1")), (1, increment("a1")), (2, read("a2"))], faults=1),
     "computed-amount": Case([(0, copy("a0", "a1")), (0, increment("a0")), (1, read("a1"))], faults=1),
     "call-count": Case([(0, count_to("a0", "a1", "a2")), (0, increment("a0")), (0, increment("a0"))], faults=1),
@@ -614,7 +614,7 @@ MUTANTS = {
     "decide-on-prefix": "call-count",
     "decide-with-more-calls": "call-count",
     "compare-only-keys": "computed-amount",
-    "decide-after-probes": "reservations",
+    "decide-after-probes": "pins",
     "ignore-probed-effects": "computed-amount",
     "skip-validation": "real-time",
     "validate-ignores-locks": "snapshot",

@@ -30,7 +30,7 @@ static void add_pending_keys(cake_redis_stats_t *stats, const cake__shard_state_
 {
     if (shard_state == NULL)
         return;
-    stats->reserved_keys += shard_state->reservations.by_key.count;
+    stats->reserved_keys += shard_state->claims.key_count;
     cake__order_walk_t walk = cake__staged_walk(shard_state->dataset);
     while (cake__staged_next(shard_state->dataset, &walk) != NULL)
         stats->staged_keys++;

@@ -62,7 +62,7 @@ static void write_totals(text_t *text, const cake_redis_stats_t *stats)
         {"datacake_shards_transaction_retries_total",
          "Retries of transactions across shards after a lock, a move or a missing leader.", stats->cross_shard_retries},
         {"datacake_shards_reserved_keys",
-         "Number of keys that transactions have reserved on the shards that this node leads.", stats->reserved_keys},
+         "Number of keys that requests have reserved on the shards that this node leads.", stats->reserved_keys},
         {"datacake_shards_staged_keys",
          "Number of large values that RENAME, COPY or MOVE is sending to the shards that this node leads.",
          stats->staged_keys}};

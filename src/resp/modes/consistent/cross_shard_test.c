@@ -307,7 +307,7 @@ static void a_script_keeps_its_writes_after_an_error(void **state)
     close_fixture(&fixture);
 }
 
-/* The reservation is lost, as after an election, and the host's key changes after the prepare. */
+/* The claim is lost, as after an election, and the host's key changes after the prepare. */
 static void check_changed_decision(const char *script, const char *values)
 {
     fixture_t fixture;
@@ -317,7 +317,7 @@ static void check_changed_decision(const char *script, const char *values)
     test_pipeline_t *pipeline = start_script(&fixture, script);
     await_transcript(&fixture, pipeline);
     assert_true(pipeline->route->hosting.is_prepared);
-    cake__reservations_clear(&state_on(&fixture, 2)->reservations);
+    cake__claims_clear(&state_on(&fixture, 2)->claims);
     start_direct_write(&fixture, &write, 2, "INCR", fixture.own);
     finish(&fixture, pipeline, "$-1;");
     assert_script(&fixture, "return R('MGET',far,other)", values);
@@ -348,7 +348,7 @@ static void a_read_sees_one_moment(void **state)
     close_fixture(&fixture);
 }
 
-static void a_reserved_key_holds_back_writers_but_not_readers(void **state)
+static void a_pinned_key_holds_back_writers_but_not_readers(void **state)
 {
     fixture_t fixture;
     direct_write_t write, read;
@@ -488,7 +488,7 @@ static void lock_key(fixture_t *fixture, int id, test_key_t key, uint64_t ms)
                      CAKE__ACCEPTED);
 }
 
-static void a_script_keeps_its_reservations_when_it_changes_its_host(void **state)
+static void a_script_keeps_its_claims_when_it_changes_its_host(void **state)
 {
     fixture_t fixture;
     open_fixture(&fixture);
@@ -502,7 +502,7 @@ static void a_script_keeps_its_reservations_when_it_changes_its_host(void **stat
         wait_ms(&fixture.site.test, 1);
     }
     wait_ms(&fixture.site.test, 5);
-    assert_false(cake__list_is_empty(&state_on(&fixture, 1)->reservations.list));
+    assert_false(cake__list_is_empty(&state_on(&fixture, 1)->claims.list));
     finish(&fixture, pipeline, ":1;");
     close_fixture(&fixture);
 }
@@ -519,20 +519,19 @@ static void a_listing_in_a_script_waits_for_the_locks_of_its_host(void **state)
     close_fixture(&fixture);
 }
 
-static bool is_shard_reserved(fixture_t *fixture, int id, unsigned flags)
+static bool is_shard_claimed(fixture_t *fixture, int id, unsigned flags)
 {
     char command[64];
     (void)snprintf(command, sizeof command, "GET %s\r\n", key_on(&fixture->site, id, 0).text);
-    const cake__envelope_t envelope = {CAKE__VERB_PREPARE, .id = 8, .flags = CAKE__KNOWS_HOSTS | flags};
-    const cake__shard_verdict_t verdict =
-        call_shard(&fixture->site, shard_led_by(&fixture->site, id, 1), envelope, command);
-    return verdict.refusal == CAKE__REFUSED_LOCKED && (verdict.notes & CAKE__IS_RESERVED) != 0;
+    const cake__envelope_t envelope = {CAKE__VERB_PREPARE, .id = 8, .flags = flags};
+    return call_shard(&fixture->site, shard_led_by(&fixture->site, id, 1), envelope, command).refusal ==
+           CAKE__REFUSED_LOCKED;
 }
 
 /* A script that lists the database needs all shards to be free at the same time. While it waits for the shard of
  * node 3, younger transactions must not lock the shard of node 1. The first script waits in a prepare, and the second
  * script in a probe. */
-static void a_script_that_waits_for_whole_shards_reserves_them(void **state)
+static void a_script_that_waits_for_whole_shards_claims_them(void **state)
 {
     static const char *const scripts[] = {"R('INCR',own) return R('DBSIZE')",
                                           "for i=1,9 do R('GET',own) end return R('DBSIZE')+R('EXISTS',far)+1"};
@@ -541,17 +540,9 @@ static void a_script_that_waits_for_whole_shards_reserves_them(void **state)
         open_fixture(&fixture);
         lock_key(&fixture, 3, fixture.other, 900);
         test_pipeline_t *pipeline = start_script(&fixture, scripts[i]);
-        wait_ms(&fixture.site.test, 200);
-        assert_int_equal(pipeline->route->hosting.is_prepared, i == 0);
-        assert_true(is_shard_reserved(&fixture, 1, 0) && is_shard_reserved(&fixture, 1, CAKE__LOCKS_ALL));
         wait_ms(&fixture.site.test, 400);
-        /* The lock on node 3 has lasted too long, so the script now reserves the shard only during each attempt. */
-        unsigned reserved_ms = 0;
-        for (unsigned ms = 0; ms < 200; ms++) {
-            reserved_ms += !cake__list_is_empty(&state_on(&fixture, 1)->reservations.list);
-            wait_ms(&fixture.site.test, 1);
-        }
-        assert_in_range(reserved_ms, 0, 100);
+        assert_int_equal(pipeline->route->hosting.is_prepared, i == 0);
+        assert_true(is_shard_claimed(&fixture, 1, 0) && is_shard_claimed(&fixture, 1, CAKE__LOCKS_ALL));
         finish(&fixture, pipeline, ":1;");
         close_fixture(&fixture);
     }
@@ -629,7 +620,7 @@ static void a_lock_that_stays_is_not_blamed_on_the_script(void **state)
 {
     fixture_t fixture;
     open_fixture(&fixture);
-    lock_key(&fixture, 3, fixture.far, 11000);
+    lock_key(&fixture, 3, fixture.far, 12000);
     test_pipeline_t *pipeline = new_pipeline(&fixture.site);
     queue_command(pipeline, "PUBLISH news 1");
     queue_script(&fixture, pipeline, "R('INCR',own) R('INCR',own) R('INCR',far)");
@@ -754,16 +745,16 @@ int main(void)
         cmocka_unit_test(a_script_keeps_its_writes_after_an_error),
         cmocka_unit_test(the_host_commits_only_the_prepared_calls),
         cmocka_unit_test(a_read_sees_one_moment),
-        cmocka_unit_test(a_reserved_key_holds_back_writers_but_not_readers),
+        cmocka_unit_test(a_pinned_key_holds_back_writers_but_not_readers),
         cmocka_unit_test(scripts_with_opposite_orders_all_finish),
         cmocka_unit_test(a_pipeline_orders_undeclared_keys),
         cmocka_unit_test(a_known_script_that_begins_to_roam_still_runs),
         cmocka_unit_test(a_script_with_keys_in_several_slots_reports_its_undeclared_key),
         cmocka_unit_test(a_script_publishes_on_the_shard_of_its_key),
         cmocka_unit_test(woken_clients_keep_their_order),
-        cmocka_unit_test(a_script_keeps_its_reservations_when_it_changes_its_host),
+        cmocka_unit_test(a_script_keeps_its_claims_when_it_changes_its_host),
         cmocka_unit_test(a_listing_in_a_script_waits_for_the_locks_of_its_host),
-        cmocka_unit_test(a_script_that_waits_for_whole_shards_reserves_them),
+        cmocka_unit_test(a_script_that_waits_for_whole_shards_claims_them),
         cmocka_unit_test(a_guess_does_not_wait_for_a_lock),
         cmocka_unit_test(an_owner_skips_an_expensive_guess),
         cmocka_unit_test(a_failure_on_probed_results_is_not_final),

@@ -94,7 +94,7 @@ static inline void close_fixture(fixture_t *fixture)
     wait_ms(&fixture->site.test, 90);
     for (int id = 1; id <= NODES; id++) {
         assert_true(cake__list_is_empty(&state_on(fixture, id)->prepared));
-        assert_true(cake__list_is_empty(&state_on(fixture, id)->reservations.list));
+        assert_true(cake__list_is_empty(&state_on(fixture, id)->claims.list));
     }
     test_close(&fixture->site.test);
 }

@@ -126,7 +126,7 @@ static uint64_t next_question_ns(const cake__shard_t *shard, const cake__prepare
     return cake__max_u64(prepared->since_ns, prepared->asked_ns) + patience_ms * CAKE_NS_PER_MS;
 }
 
-static void resolve_old_locks(cake__shard_t *shard, const cake__shard_state_t *shard_state, uint64_t now_ns)
+static void resolve_old_locks(cake__shard_t *shard, cake__shard_state_t *shard_state, uint64_t now_ns)
 {
     size_t count = 0;
     CAKE_LIST_FOR_EACH(link, &shard_state->prepared)
@@ -136,7 +136,7 @@ static void resolve_old_locks(cake__shard_t *shard, const cake__shard_state_t *s
             continue;
         if (count++ == RESOLUTIONS_MAX)
             break;
-        prepared->asked_ns = now_ns;
+        cake__shard_state_note_question(shard_state, prepared, now_ns);
         resolve_lock(shard, prepared);
     }
 }
@@ -176,7 +176,7 @@ static void ignore_deletion(int err, cake_slice_t result, void *arg)
 void cake__resolver_tick(cake__shard_t *shard)
 {
     cake__consistent_t *consistent = shard->consistent;
-    const cake__shard_state_t *shard_state = cake__shard_state_of(shard);
+    cake__shard_state_t *shard_state = cake__shard_state_of(shard);
     const uint64_t now_ns = cake__now_ns(consistent->store->env);
     const cake__dataset_t *dataset = shard->executor.is_busy ? NULL : cake__executor_state(&shard->executor);
     if (dataset != NULL)

@@ -42,7 +42,7 @@ bool cake__envelope_decode(cake_slice_t bytes, cake__envelope_t *out)
     cake__reader_t reader = cake__reader(bytes.data, bytes.len);
     const bool is_envelope = cake__get_varint(&reader) == CAKE__ITEM_ENVELOPE;
     out->verb = (cake__shard_verb_t)cake__get_at_most(&reader, CAKE__VERBS - 1);
-    out->flags = (unsigned)cake__get_at_most(&reader, 2 * CAKE__SWAPS - 1);
+    out->flags = (unsigned)cake__get_at_most(&reader, 2 * CAKE__AWAITS_WAKEUP - 1);
     out->db = (unsigned)cake__get_at_most(&reader, CAKE_REDIS_DBS_MAX - 1);
     out->peer = (uint16_t)cake__get_at_most(&reader, UINT16_MAX);
     out->id = cake__get_varint(&reader);
@@ -84,7 +84,7 @@ bool cake__shard_verdict_decode(cake_slice_t bytes, cake__shard_verdict_t *out)
 {
     cake__reader_t reader = cake__reader(bytes.data, bytes.len);
     out->refusal = (cake__shard_refusal_t)cake__get_at_most(&reader, CAKE__REFUSED_REMOTE);
-    const uint64_t bits = cake__get_at_most(&reader, 4 * CAKE__HAS_NEWER_KEYS - 1);
+    const uint64_t bits = cake__get_at_most(&reader, 4 * CAKE__IS_OVERDUE - 1);
     out->flag = (bits & 1) != 0;
     out->notes = (unsigned)(bits >> 1);
     out->sharded_dbs = (uint32_t)cake__get_at_most(&reader, UINT16_MAX);

@@ -14,8 +14,8 @@
 #define CAKE__LOCK_PATIENCE_MS 1000u
 /* A lock lasts a millisecond longer for each such amount of data, which has to travel before the decision. */
 #define CAKE__LOCKED_BYTES_PER_MS 4096u
-/* A route that has waited this long takes keys from younger transactions that are still at work. */
-#define CAKE__PREEMPTING_MS 100u
+/* A claim (leader/claims.h) lasts at least this long after the latest attempt of its route. */
+#define CAKE__CLAIM_MS 500u
 
 /* Each comment names the members of the envelope that the verb uses, and after the arrow those of the verdict. */
 typedef enum cake__shard_verb {
@@ -27,8 +27,8 @@ typedef enum cake__shard_verb {
     CAKE__VERB_DECIDE,   /* id, fence, data (the other shards, as u16) */
 
     /* These verbs end a transaction or a move (participant.c). They use id. */
-    CAKE__VERB_COMMIT,  /* route: Its reservations end. */
-    CAKE__VERB_ABORT,   /* route -> held_locks */
+    CAKE__VERB_COMMIT,  /* route: Its claim ends. */
+    CAKE__VERB_ABORT,   /* route, or patience_ms: The locks become a claim with this lease. -> held_locks */
     CAKE__VERB_RESOLVE, /* fence -> data (the other shards), has_committed */
     CAKE__VERB_FORGET,
 
@@ -93,10 +93,12 @@ typedef enum cake__envelope_flag {
      * A leader without CAKE__FEATURE_CROSS_SHARD ignores the next four flags, and rejects the last two. */
     CAKE__KNOWS_HOSTS = 1 << 8, /* The sender understands notes, and can run a unit that uses several shards. */
     CAKE__HOSTS = 1 << 9,       /* The shard is the host of the unit, and `data` has a transcript (transcript.h). */
-    CAKE__RESERVES = 1 << 10,   /* The route reserves the keys of the unit for patience_ms. */
+    CAKE__RESERVES = 1 << 10,   /* The route pins the keys of the unit (leader/claims.h). */
     CAKE__IS_STAGED = 1 << 15,  /* The target has received the value with `checksum` in pieces. */
     CAKE__IS_TIMED = 1 << 16,   /* The encoding includes begun_ms and clock_ms. */
     CAKE__SWAPS = 1 << 17,      /* The vote covers a SWAPDB, and the encoding includes new_version and new_owners. */
+
+    CAKE__AWAITS_WAKEUP = 1 << 18, /* The sender does not poll a queue. The flag needs CAKE__FEATURE_WAKEUPS. */
 } cake__envelope_flag_t;
 
 #define CAKE__SHORT_REPLY_MAX  (256u << 10)
@@ -142,11 +144,11 @@ typedef struct cake__envelope {
         uint64_t base_version; /* The receiver of a catalog has this version of it. */
     };
     union {
-        uint64_t route;         /* This number identifies the route of an item. */
+        uint64_t route;         /* The route of an item has this ticket. */
         uint64_t source_number; /* The source of a move has sealed the buckets in the effects with this number. */
     };
     uint64_t waited_ms;      /* The route has been waiting for this long. */
-    uint64_t patience_ms;    /* The shard asks the decider about a lock of this age. */
+    uint64_t patience_ms;    /* The shard asks the decider about a lock of this age. A claim lasts as long. */
     uint32_t dbs;            /* `sets` has one cake__bucket_set_t for each database in this mask. */
     uint64_t begun_ms;       /* The route has begun at this Unix time. */
     uint64_t clock_ms;       /* The item runs as of this Unix time, unless it is 0. */
@@ -173,15 +175,18 @@ typedef enum cake__shard_refusal {
 
 /* The notes of a verdict are encoded above its flag. */
 typedef enum cake__verdict_note {
-    CAKE__HAS_ROAMED = 1 << 0,  /* A command has left the slot of its declared keys. The encoding includes script_id. */
-    CAKE__HAS_CALLED = 1 << 1,  /* The result of the host depends on the results of its transcript. */
-    CAKE__IS_RESERVED = 1 << 2, /* The key is not locked, but a transaction with a host has reserved it. */
+    CAKE__HAS_ROAMED = 1 << 0, /* A command has left the slot of its declared keys. The encoding includes script_id. */
+    CAKE__HAS_CALLED = 1 << 1, /* The result of the host depends on the results of its transcript. */
+    CAKE__IS_QUEUED = 1 << 2,  /* The refused item has a claim, and must not wait with locks on other shards. */
     CAKE__HAS_MESSAGES = 1 << 3, /* The commit of the prepared item will publish messages or keyspace events. */
 
-    /* Only an envelope with CAKE__HAS_LEAST_TIME gets the remaining notes, except from version 0.5.0. */
+    /* Only an envelope with CAKE__HAS_LEAST_TIME gets the next three notes, except from version 0.5.0. */
     CAKE__IS_UNTIMELY = 1 << 4,    /* The item is refused as locked if its time is ahead, and otherwise as changed. */
     CAKE__HAS_TIME = 1 << 5,       /* The encoding includes time_ms. */
     CAKE__HAS_NEWER_KEYS = 1 << 6, /* The item has used a key that has changed after clock_ms. */
+
+    /* An envelope with CAKE__AWAITS_WAKEUP gets this note instead of CAKE__IS_QUEUED if the lock may last long. */
+    CAKE__IS_OVERDUE = 1 << 7,
 } cake__verdict_note_t;
 
 typedef struct cake__shard_verdict {

@@ -1,8 +1,8 @@
 /* guard.c checks every key that a command looks up, so scripts and the C API need no checks of their own.
  *
  * A key that belongs to another shard, or is locked, *refuses* the envelope. The unit is rolled back, and the client's
- * node sends the command to the owner, or again a moment later. A command never waits here, because it would block the
- * request that unlocks its key. */
+ * node sends the command to the owner, or again when the key is free (waiting.c). A command never waits here, because it
+ * would block the request that unlocks its key. */
 #include "resp/commands/slots.h"
 #include "resp/modes/consistent/leader/runner.h"
 #include "resp/protocol/reply_reader.h"
@@ -14,13 +14,8 @@
 #define TRANSFER_BYTES_MAX    (128u << 20)
 #define TRANSFER_ELEMENTS_MAX CAKE__RESP_ARGS_MAX
 
-#define CLOSED_MS       50u
-#define STARVING_MS     20u /* A route that has waited this long reserves its key. */
-#define RESERVED_MS     50u
-#define RESERVED_MAX_MS 4000u
-#define RESERVED_BYTES  (4u << 20) /* A unit reserves only the keys of its first uses, up to this size. */
-#define WHOLE_SHARD     UINT64_MAX /* A transaction reserves this special key hash to reserve all keys. */
-#define BACKLOG_PIECES  64u        /* Commands on moving buckets wait while the target is this many pieces behind. */
+#define CLAIMED_BYTES  (4u << 20) /* A unit claims only the keys of its first uses, up to this size. */
+#define BACKLOG_PIECES 64u        /* Commands on moving buckets wait while the target is this many pieces behind. */
 
 static cake__runner_t *runner_of(const cake__direct_t *direct)
 {
@@ -41,63 +36,41 @@ bool cake__refuse(cake__runner_t *runner, cake__shard_refusal_t refusal)
     return false;
 }
 
-bool cake__guard_close(cake__runner_t *runner)
-{
-    runner->shard_state.closed_until_ns = runner->context.phase.now_ns + CLOSED_MS * CAKE_NS_PER_MS;
-    runner->shard_state.closing_route = runner->shard_state.invocation.envelope.route;
-    return cake__refuse(runner, CAKE__REFUSED_LOCKED);
-}
-
 /* Returns false after a refusal if the group has yet to learn which buckets it still owns (owners.h). */
 static bool is_settled(cake__runner_t *runner)
 {
     return runner->shard_state.unsettled_ms == 0 || cake__refuse(runner, CAKE__REFUSED_LOCKED);
 }
 
-static uint64_t reservation_deadline_ns(const cake__runner_t *runner)
-{
-    const uint64_t patience_ms = runner->shard_state.invocation.envelope.patience_ms;
-    return cake__deadline_ns(runner->context.store->env, cake__min_u64(patience_ms, RESERVED_MAX_MS));
-}
-
-/* Returns whether the current transaction may lock keys on this shard. It may not while a transaction with priority,
- * normally an older one, has reserved the whole shard. The request is then refused, and its coordinator retries. */
-static bool may_take_locks(cake__runner_t *runner)
-{
-    cake__invocation_t *invocation = &runner->shard_state.invocation;
-    if (cake__reservations_find(&runner->shard_state.reservations, &invocation->claimant, WHOLE_SHARD) == NULL)
-        return true;
-    invocation->verdict.notes |= CAKE__IS_RESERVED;
-    return cake__refuse(runner, CAKE__REFUSED_LOCKED);
-}
-
-/* Makes the current item the only one with locks. A command without keys needs the lock of the whole shard.
- *
- * A script across shards releases all its locks whenever one shard refuses it, so it needs all shards to be free at the
- * same time. After a long wait, the script therefore reserves each shard, which keeps younger transactions out. */
+/* Makes the current item the only one with locks. A command without keys needs the lock of the whole shard. */
 static bool lock_shard(cake__runner_t *runner)
 {
-    cake__invocation_t *invocation = &runner->shard_state.invocation;
-    invocation->envelope.flags |= CAKE__LOCKS_ALL;
-    if (!is_settled(runner) || !may_take_locks(runner))
-        return false;
-    if ((invocation->envelope.flags & (CAKE__HOSTS | CAKE__RESERVES)) != 0 &&
-        invocation->claimant.waited_ms >= CAKE__PREEMPTING_MS)
-        cake__reservations_add(&runner->shard_state.reservations, &invocation->claimant, WHOLE_SHARD, true,
-                               reservation_deadline_ns(runner));
-    return cake__list_is_empty(&runner->shard_state.prepared) || cake__guard_close(runner);
+    runner->shard_state.invocation.envelope.flags |= CAKE__LOCKS_ALL;
+    return is_settled(runner) &&
+           cake__waiting_admit(runner, &(cake__wait_need_t){CAKE__NEEDS_SHARD, CAKE__YIELDS_TO_ALL});
 }
 
 /* ---- Keys -------------------------------------------------------------------------------------------------------- */
 
-/* A lock of the key counts only if it is at least as strong as `weakest`. */
-static bool is_locked(const cake__shard_state_t *shard_state, unsigned db, cake_slice_t key, unsigned bucket,
-                      cake__key_lock_t weakest)
+static cake__wait_need_t describe_key(unsigned db, cake_slice_t key, unsigned bucket, cake__key_lock_t weakest)
 {
-    const cake__prepared_t *move = shard_state->bucket_lock;
-    return shard_state->shard_lock != NULL ||
-           (move != NULL && move->db == db && cake__bucket_set_has(&move->buckets, bucket)) ||
-           cake__key_lock_find(shard_state, db, key) >= weakest;
+    return (cake__wait_need_t){CAKE__NEEDS_KEY, CAKE__YIELDS_TO_NONE, weakest,
+                               (uint16_t)db,    (uint16_t)bucket,     cake__key_hash(db, key)};
+}
+
+/* Returns false after a refusal if the item has to wait for the key. */
+static bool await_key(cake__runner_t *runner, unsigned db, cake_slice_t key, unsigned bucket, cake__key_lock_t weakest)
+{
+    const cake__shard_state_t *shard_state = &runner->shard_state;
+    const cake__invocation_t *invocation = &shard_state->invocation;
+    if (cake__list_is_empty(&shard_state->prepared) && cake__list_is_empty(&shard_state->claims.list))
+        return true;
+    cake__wait_need_t need = describe_key(db, key, bucket, weakest);
+    if (invocation->envelope.verb == CAKE__VERB_PREPARE || (invocation->envelope.flags & CAKE__RESERVES) != 0)
+        need.yield = CAKE__YIELDS_TO_ALL;
+    else if (invocation->may_write)
+        need.yield = CAKE__YIELDS_TO_PINS;
+    return cake__waiting_admit(runner, &need);
 }
 
 /* A large key that is renamed during each of its copies would keep the move from ending. */
@@ -142,7 +115,7 @@ static void record_key(cake__runner_t *runner, cake_slice_t key)
 {
     cake__invocation_t *invocation = &runner->shard_state.invocation;
     cake__buf_t *keys = &invocation->keys;
-    if (invocation->envelope.verb != CAKE__VERB_PREPARE && keys->len >= RESERVED_BYTES)
+    if (invocation->envelope.verb != CAKE__VERB_PREPARE && keys->len >= CLAIMED_BYTES)
         return;
     if (keys->len >= CAKE__EFFECTS_MAX) {
         cake__txn_refuse(&runner->context.txn, "the names of the keys that the transaction uses exceed 256 MiB");
@@ -157,50 +130,6 @@ static void record_key(cake__runner_t *runner, cake_slice_t key)
     cake__put_u8(keys, (uint8_t)runner->direct.db);
     cake__put_string(keys, key);
     cake__txn_fail(&runner->context.txn, keys->err);
-}
-
-/* Returns whether another route has reserved the key. A route that has waited long reserves a key that is taken. */
-static bool yields_key(cake__runner_t *runner, unsigned db, cake_slice_t key, bool is_taken)
-{
-    cake__reservations_t *reservations = &runner->shard_state.reservations;
-    cake__invocation_t *invocation = &runner->shard_state.invocation;
-    const cake__envelope_t *envelope = &invocation->envelope;
-    const bool reserves = is_taken && envelope->waited_ms >= STARVING_MS;
-    if (!reserves && reservations->by_key.count == 0)
-        return false;
-    const uint64_t hash = cake__key_hash(db, key);
-    const cake__reservation_t *held = cake__reservations_find(reservations, &invocation->claimant, hash);
-    if (held == NULL && reserves)
-        cake__reservations_add(reservations, &invocation->claimant, hash, false,
-                               runner->context.phase.now_ns + RESERVED_MS * CAKE_NS_PER_MS);
-    const bool claims_keys = envelope->verb == CAKE__VERB_PREPARE || (envelope->flags & CAKE__RESERVES) != 0;
-    if (held == NULL || !(claims_keys || (held->is_exclusive && invocation->may_write)))
-        return false;
-    invocation->verdict.notes |= held->is_exclusive ? CAKE__IS_RESERVED : 0;
-    return true;
-}
-
-/* A host that writes reserves its keys on its own, because the node learns of the writes only from the report. */
-static void update_reservations(cake__runner_t *runner)
-{
-    cake__shard_state_t *shard_state = &runner->shard_state;
-    const cake__invocation_t *invocation = &shard_state->invocation;
-    const bool is_asked = (invocation->envelope.flags & CAKE__RESERVES) != 0;
-    const bool is_accepted = runner->context.txn.err == 0;
-    const bool continues =
-        invocation->verdict.refusal == CAKE__REFUSED_REMOTE ||
-        ((invocation->envelope.flags & CAKE__HOSTS) != 0 && (invocation->verdict.notes & CAKE__IS_UNTIMELY) != 0);
-    if (is_accepted && !(is_asked && invocation->has_calls)) {
-        cake__reservations_end(&shard_state->reservations, invocation->claimant.ticket);
-    } else if (is_accepted || (continues && (is_asked || shard_state->host.report.has_writes))) {
-        const uint64_t expires_ns = reservation_deadline_ns(runner);
-        for (cake__reader_t keys = cake__reader(invocation->keys.data, invocation->keys.len);
-             cake__reader_left(&keys) > 0 && keys.err == 0;) {
-            const unsigned db = cake__get_u8(&keys);
-            cake__reservations_add(&shard_state->reservations, &invocation->claimant,
-                                   cake__key_hash(db, cake__get_string(&keys, SIZE_MAX)), true, expires_ns);
-        }
-    }
 }
 
 /* Notes that a command has left the slot of its declared keys. Returns false if the unit fails for that reason. */
@@ -246,10 +175,10 @@ static bool check_key(cake__runner_t *runner, cake_slice_t key)
                                            : cake__refuse(runner, CAKE__REFUSED_MOVED);
     CAKE_ASSERT(shard_state->number == CAKE__HOME || cake__bucket_epoch(&shard_state->maps, db, bucket) > 0);
     CAKE_ASSERT(!shard_state->stored.is_retired); /* A shard retires without buckets, and gains none afterward. */
-    const bool is_taken =
-        is_locked(shard_state, db, key, bucket, find_weakest_obstacle(runner)) ||
-        (runner->context.phase.now_ns < shard_state->transfers.held_until_ns && cake__transfer_delays(runner, key));
-    if (yields_key(runner, db, key, is_taken) || is_taken || is_throttled(runner, db, bucket)) {
+    if (!await_key(runner, db, key, bucket, find_weakest_obstacle(runner)))
+        return false;
+    if ((runner->context.phase.now_ns < shard_state->transfers.held_until_ns && cake__transfer_delays(runner, key)) ||
+        is_throttled(runner, db, bucket)) {
         invocation->verdict.key_hash = cake__key_hash(db, key);
         return cake__refuse(runner, CAKE__REFUSED_LOCKED);
     }
@@ -288,9 +217,9 @@ static bool may_drop_key(const cake__direct_t *direct, unsigned db, cake_slice_t
 {
     const cake__shard_state_t *shard_state = &runner_of(direct)->shard_state;
     const unsigned bucket = is_sharded(shard_state, db) ? cake__bucket_of(key) : 0;
+    const cake__wait_need_t need = describe_key(db, key, bucket, CAKE__KEY_IS_SHARED);
     return shard_state->is_valid && cake__shard_state_owns(shard_state, db, bucket) &&
-           !is_locked(shard_state, db, key, bucket, CAKE__KEY_IS_SHARED) &&
-           !cake__transfer_holds(runner_of(direct), db, key);
+           !cake__waiting_meets_lock(shard_state, &need) && !cake__transfer_holds(runner_of(direct), db, key);
 }
 
 /* ---- Listings ---------------------------------------------------------------------------------------------------- */
@@ -362,9 +291,8 @@ bool cake__guard_admit_listing(cake__runner_t *runner, unsigned db)
         return false;
     if (is_sharded(shard_state, db) && !names_buckets)
         return cake__refuse(runner, CAKE__REFUSED_MOVED);
-    const bool is_starving_probe =
-        (envelope->flags & CAKE__RESERVES) != 0 && envelope->waited_ms >= CAKE__PREEMPTING_MS;
-    if ((envelope->verb == CAKE__VERB_PREPARE || shard_state->host.is_active || is_starving_probe) &&
+    if ((envelope->verb == CAKE__VERB_PREPARE || shard_state->host.is_active ||
+         (envelope->flags & CAKE__RESERVES) != 0) &&
         !lock_shard(runner))
         return false;
     if (envelope->verb == CAKE__VERB_VALIDATE && envelope->version != runner->direct.dataset->version)
@@ -548,8 +476,9 @@ bool cake__guard_admit_command(cake__resp_call_t *call)
 
 bool cake__guard_admit_item(cake__runner_t *runner)
 {
-    const cake__shard_state_t *shard_state = &runner->shard_state;
+    cake__shard_state_t *shard_state = &runner->shard_state;
     const cake__envelope_t *envelope = &shard_state->invocation.envelope;
+    shard_state->invocation.keys.len = 0; /* A refusal must not claim the keys of the previous item. */
     if (!shard_state->is_valid)
         return cake__refuse(runner, CAKE__REFUSED_FAILED);
     if (!cake__shared_time_admit(runner))
@@ -568,12 +497,8 @@ bool cake__guard_admit_item(cake__runner_t *runner)
         return lock_shard(runner) && cake__swap_admit(runner);
     if ((envelope->flags & CAKE__LOCKS_ALL) != 0)
         return lock_shard(runner);
-    const bool is_closed = runner->context.phase.now_ns < shard_state->closed_until_ns &&
-                           (envelope->route == 0 || envelope->route != shard_state->closing_route);
-    if (envelope->verb != CAKE__VERB_PREPARE)
-        return true;
-    return may_take_locks(runner) &&
-           ((shard_state->shard_lock == NULL && !is_closed) || cake__refuse(runner, CAKE__REFUSED_LOCKED));
+    return envelope->verb != CAKE__VERB_PREPARE ||
+           cake__waiting_admit(runner, &(cake__wait_need_t){CAKE__NEEDS_ENTRY, CAKE__YIELDS_TO_ALL});
 }
 
 void cake__guard_begin_unit(cake__runner_t *runner)
@@ -632,11 +557,10 @@ static bool exceeds_limits(const cake__runner_t *runner)
 static bool admit_change(void *arg, unsigned db, cake_slice_t key)
 {
     cake__runner_t *runner = arg;
-    if (cake__key_lock_find(&runner->shard_state, db, key) == CAKE__KEY_IS_FREE)
+    if (cake__key_lock_find(&runner->shard_state, cake__key_hash(db, key)) == CAKE__KEY_IS_FREE)
         return true;
-    (void)yields_key(runner, db, key, true);
-    runner->shard_state.invocation.verdict.key_hash = cake__key_hash(db, key);
-    return cake__refuse(runner, CAKE__REFUSED_LOCKED);
+    return await_key(runner, db, key, is_sharded(&runner->shard_state, db) ? cake__bucket_of(key) : 0,
+                     CAKE__KEY_IS_SHARED);
 }
 
 /* A command passes shared locks, because only its effects show which keys it changes. A write may
@@ -690,7 +614,7 @@ int cake__guard_end_unit(cake__runner_t *runner, bool is_vetoed)
     invocation->verdict.is_unchanged = invocation->is_unchanged && runner->context.txn.err == 0 &&
                                        runner->direct.effects.bytes.len == runner->direct.command_start;
     if (invocation->claimant.ticket != 0)
-        update_reservations(runner);
+        cake__waiting_end_unit(runner);
     invocation->has_voted = verb == CAKE__VERB_VALIDATE && runner->context.txn.err == 0;
     if ((verb != CAKE__VERB_PREPARE && verb != CAKE__VERB_DECIDE) || runner->context.txn.err != 0) {
         const int err = cake__runner_end_unit(runner);

@@ -12,6 +12,7 @@
 
 void cake__outflow_end(cake__shard_state_t *shard_state)
 {
+    cake__claims_end(&shard_state->claims, shard_state->outflow.move.id);
     shard_state->outflow.move.id = 0;
     shard_state->outflow.backlog = shard_state->outflow.recopies = 0;
     cake__buf_free(&shard_state->outflow.deferred);
@@ -320,7 +321,7 @@ bool cake__serve_seal(cake__runner_t *runner)
         !cake__shard_state_owns_all(shard_state, move->db, &move->buckets))
         return cake__decline(runner, CAKE__REFUSED_CHANGED);
     if (has_locks_in(shard_state, move)) {
-        (void)cake__guard_close(runner);
+        cake__waiting_hold_back(runner, move->id, CAKE__LOCKS_BUCKETS);
         return true;
     }
     CAKE_ASSERT(shard_state->shard_lock == NULL && shard_state->bucket_lock == NULL);
@@ -337,7 +338,6 @@ bool cake__serve_seal(cake__runner_t *runner)
         put_deletions(runner, move, &invocation->data);
     invocation->verdict.epoch = prepared.epoch;
     cake__outflow_end(shard_state);
-    shard_state->closed_until_ns = 0;
     cake__runner_begin_maintenance(runner);
     cake__txn_fail(&runner->context.txn, invocation->data.err);
     cake__shard_state_store_prepared(runner, &prepared, cake__slice(NULL, 0));

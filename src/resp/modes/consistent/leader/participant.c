@@ -26,18 +26,19 @@ static void copy_effects(cake__runner_t *runner, cake__effect_writer_t *to)
         cake__effect_write(to, &(cake__effect_t){CAKE__EFFECT_AUTHOR, .version = runner->author});
 }
 
-/* An exclusive lock has one holder, and the lock of the shard excludes all others. */
+/* An exclusive lock has one holder, the lock of the shard excludes all others, and no lock passes an older claim. */
 static void assert_no_conflict(const cake__shard_state_t *shard_state, bool locks_all)
 {
-    const cake__buf_t *keys = &shard_state->invocation.keys;
+    const cake__invocation_t *invocation = &shard_state->invocation;
+    cake__reader_t keys = cake__reader(invocation->keys.data, invocation->keys.len);
     CAKE_ASSERT(shard_state->shard_lock == NULL);
     CAKE_ASSERT(!locks_all || cake__list_is_empty(&shard_state->prepared));
-    for (cake__reader_t reader = cake__reader(keys->data, keys->len); cake__reader_left(&reader) > 0;) {
-        const unsigned db = cake__get_u8(&reader);
-        const cake_slice_t key = cake__get_string(&reader, SIZE_MAX);
-        CAKE_ASSERT(reader.err == 0 && db < CAKE_REDIS_DBS_MAX);
-        CAKE_ASSERT(cake__key_lock_find(shard_state, db, key) != CAKE__KEY_IS_EXCLUSIVE);
+    CAKE_ASSERT(!locks_all || !cake__claims_precede(&shard_state->claims, &invocation->claimant));
+    for (uint64_t hash; cake__key_hash_read(&keys, &hash);) {
+        CAKE_ASSERT(cake__key_lock_find(shard_state, hash) != CAKE__KEY_IS_EXCLUSIVE);
+        CAKE_ASSERT(!cake__claims_hold_key(&shard_state->claims, &invocation->claimant, hash, CAKE__YIELDS_TO_ALL));
     }
+    CAKE_ASSERT(keys.err == 0);
 }
 
 /* Only a backup locks a shard without running a command. */
@@ -80,8 +81,6 @@ void cake__participant_prepare(cake__runner_t *runner, uint32_t swapped_dbs)
     cake__buf_free(&effects.bytes);
     if (is_backup(envelope))
         cake__staged_delete_expired(runner, UINT64_MAX);
-    if (locks_all)
-        runner->shard_state.closed_until_ns = 0;
 }
 
 /* A shard that has reported a transaction as aborted has raised its fence, and must never commit that transaction. */
@@ -179,9 +178,11 @@ bool cake__serve_finish(cake__runner_t *runner)
     const uint64_t version = runner->direct.dataset->version;
     cake__record_name_t name;
     shard_state->invocation.verdict.held_locks = prepared != NULL;
-    cake__reservations_end(&shard_state->reservations, envelope->route);
+    cake__claims_end(&shard_state->claims, envelope->route);
     if (prepared == NULL)
         return true;
+    if (envelope->verb == CAKE__VERB_ABORT && envelope->patience_ms != 0)
+        cake__waiting_keep_claims(runner, prepared);
     const bool moves = envelope->verb == CAKE__VERB_COMMIT && prepared->kind == CAKE__LOCKS_BUCKETS;
     const bool writes = envelope->verb == CAKE__VERB_COMMIT && prepared->has_effects;
     const uint32_t swapped_dbs = writes && prepared->kind == CAKE__LOCKS_SHARD ? prepared->swapped_dbs : 0;

@@ -274,7 +274,7 @@ static void lock_shards(void *arg)
 }
 
 /* The holder of the lock in the home group may need the other shard next. */
-static void a_transaction_gives_up_its_higher_shards_while_it_waits(void **state)
+static void a_transaction_gives_up_its_locks_while_it_waits(void **state)
 {
     site_t site;
     cake__shard_t *higher = open_sharded_site(&site);
@@ -434,7 +434,7 @@ int main(void)
         cmocka_unit_test(a_lock_lasts_longer_if_the_reply_is_large),
         cmocka_unit_test(a_listing_waits_for_prepared_writes),
         cmocka_unit_test(a_part_of_a_scan_has_a_shared_cursor_even_if_the_database_is_unsharded),
-        cmocka_unit_test(a_transaction_gives_up_its_higher_shards_while_it_waits),
+        cmocka_unit_test(a_transaction_gives_up_its_locks_while_it_waits),
         cmocka_unit_test(a_move_cannot_commit_after_it_was_reported_as_aborted),
         cmocka_unit_test(the_source_stays_locked_if_the_outcome_of_a_move_is_unknown),
         cmocka_unit_test(a_move_without_its_mover_unlocks_after_the_usual_patience),

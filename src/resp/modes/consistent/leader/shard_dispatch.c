@@ -70,6 +70,8 @@ bool cake__invocation_begin(cake__runner_t *runner, cake_slice_t bytes, cake__it
         invocation->envelope = (cake__envelope_t){CAKE__VERB_RUN, .item = bytes};
         invocation->verdict = (cake__shard_verdict_t){CAKE__ACCEPTED};
         invocation->has_voted = invocation->has_crossed = false;
+        invocation->claimant.ticket = 0;
+        invocation->need.kind = CAKE__NEEDS_NOTHING;
         cake__buf_reuse(&invocation->data);
         runner->context.event_origin = (shard_state->sharded_dbs & 1) != 0 ? runner->context.store->node->id : 0;
     }
@@ -114,6 +116,8 @@ void cake__invocation_end(cake__runner_t *runner, uint64_t number, cake__buf_t *
     /* An item that has failed may not have looked at all of its keys. */
     if (verb == CAKE__VERB_VALIDATE && !invocation->has_voted && verdict->refusal == CAKE__ACCEPTED)
         verdict->refusal = CAKE__REFUSED_CHANGED;
+    if (verdict->refusal == CAKE__REFUSED_LOCKED && invocation->need.kind != CAKE__NEEDS_NOTHING)
+        cake__waiting_enqueue(runner);
     if (verdict->refusal == CAKE__REFUSED_MOVED)
         cake__bucket_maps_encode(&shard_state->maps, &invocation->data);
     if (invocation->data.err != 0 && verdict->refusal == CAKE__ACCEPTED)

@@ -3,7 +3,8 @@
 
 #define STATE_RECORD CAKE__SHARD_STATE_RECORDS "state"
 #define IS_EXCLUSIVE 1u
-#define LOCK_USE     2u
+#define IS_OVERDUE   2u
+#define LOCK_USE     4u
 
 /* ---- Records ----------------------------------------------------------------------------------------------------- */
 
@@ -128,7 +129,7 @@ cake_slice_t cake__shard_state_prepared_effects(const cake__runner_t *runner, ui
     return read_prepared(find_prepared_record(runner, id), &(cake__prepared_t){.id = id});
 }
 
-/* The value of a key's lock is the number of its uses by prepared transactions, times LOCK_USE, plus IS_EXCLUSIVE. */
+/* The value of a key's lock is the number of its uses by prepared transactions, times LOCK_USE, plus the two flags. */
 static uintptr_t get_lock(const cake__shard_state_t *shard_state, uint64_t hash)
 {
     return (uintptr_t)cake__map_get_u64(&shard_state->key_locks, hash);
@@ -143,17 +144,29 @@ static void put_lock(cake__shard_state_t *shard_state, uint64_t hash, uintptr_t 
         cake__map_clear(locks);
 }
 
-cake__key_lock_t cake__key_lock_find(const cake__shard_state_t *shard_state, unsigned db, cake_slice_t key)
+cake__key_lock_t cake__key_lock_find(const cake__shard_state_t *shard_state, uint64_t key_hash)
 {
-    const uintptr_t value = shard_state->key_locks.count == 0 ? 0 : get_lock(shard_state, cake__key_hash(db, key));
+    const uintptr_t value = shard_state->key_locks.count == 0 ? 0 : get_lock(shard_state, key_hash);
     return value == 0 ? CAKE__KEY_IS_FREE : (value & IS_EXCLUSIVE) != 0 ? CAKE__KEY_IS_EXCLUSIVE : CAKE__KEY_IS_SHARED;
+}
+
+bool cake__key_lock_is_overdue(const cake__shard_state_t *shard_state, uint64_t key_hash)
+{
+    return (get_lock(shard_state, key_hash) & IS_OVERDUE) != 0;
+}
+
+void cake__shard_state_note_question(cake__shard_state_t *shard_state, cake__prepared_t *prepared, uint64_t now_ns)
+{
+    cake__reader_t keys = cake__reader(prepared->keys.data, prepared->keys.len);
+    for (uint64_t hash; prepared->asked_ns == 0 && cake__key_hash_read(&keys, &hash);)
+        put_lock(shard_state, hash, get_lock(shard_state, hash) | IS_OVERDUE);
+    prepared->asked_ns = now_ns;
 }
 
 static void count_uses(cake__shard_state_t *shard_state, const cake__prepared_t *prepared, bool is_added)
 {
-    for (cake__reader_t keys = cake__reader(prepared->keys.data, prepared->keys.len); cake__reader_left(&keys) > 0;) {
-        const unsigned db = cake__get_u8(&keys);
-        const uint64_t hash = cake__key_hash(db, cake__get_string(&keys, SIZE_MAX));
+    cake__reader_t keys = cake__reader(prepared->keys.data, prepared->keys.len);
+    for (uint64_t hash; cake__key_hash_read(&keys, &hash);) {
         const uintptr_t value = get_lock(shard_state, hash);
         put_lock(shard_state, hash, is_added ? value + LOCK_USE : value - cake__min_u64(value, LOCK_USE));
     }
@@ -166,10 +179,10 @@ static bool make_exclusive(void *shard_state, unsigned db, cake_slice_t key)
     return true;
 }
 
-static void add_prepared(cake__runner_t *runner, uint64_t id, cake_slice_t value)
+static void add_prepared(cake__runner_t *runner, uint64_t id, cake_slice_t value, cake__claimant_t claimant)
 {
     cake__shard_state_t *shard_state = &runner->shard_state;
-    cake__prepared_t found = {.id = id, .since_ns = runner->context.phase.now_ns};
+    cake__prepared_t found = {.id = id, .since_ns = runner->context.phase.now_ns, .claimant = claimant};
     const cake_slice_t effects = read_prepared(value, &found);
     cake__prepared_t *prepared = cake__malloc(shard_state->maps.alloc, sizeof *prepared + found.keys.len);
     if (prepared == NULL) {
@@ -191,6 +204,7 @@ static void add_prepared(cake__runner_t *runner, uint64_t id, cake_slice_t value
 static void remove_prepared(cake__shard_state_t *shard_state, cake__prepared_t *prepared)
 {
     count_uses(shard_state, prepared, false);
+    shard_state->claims.has_changed = !cake__list_is_empty(&shard_state->claims.list);
     if (shard_state->shard_lock == prepared)
         shard_state->shard_lock = NULL;
     if (shard_state->bucket_lock == prepared)
@@ -205,7 +219,7 @@ void cake__shard_state_update_locks(cake__runner_t *runner, uint64_t id)
     cake__prepared_t *known = cake__map_get_u64(&runner->shard_state.prepared_by_id, id);
     const cake_slice_t value = find_prepared_record(runner, id);
     if (known == NULL && value.len > 0)
-        add_prepared(runner, id, value);
+        add_prepared(runner, id, value, runner->shard_state.invocation.claimant);
     else if (known != NULL && value.len == 0)
         remove_prepared(&runner->shard_state, known);
 }
@@ -269,7 +283,7 @@ static void clear_shard_state(cake__shard_state_t *shard_state)
     cake__outflow_end(shard_state);
     cake__size_scan_reset(shard_state);
     cake__buf_free(&shard_state->reports);
-    cake__reservations_clear(&shard_state->reservations);
+    cake__claims_clear(&shard_state->claims);
     cake__shared_time_forget(shard_state, 0);
     shard_state->inflow.id = shard_state->order.id = 0;
 }
@@ -277,7 +291,7 @@ static void clear_shard_state(cake__shard_state_t *shard_state)
 static bool load_prepared(void *runner, const cake__found_t *record)
 {
     const uint8_t *id = (const uint8_t *)record->key.data + record->key.len - sizeof(uint64_t);
-    add_prepared(runner, cake__load_le(id, sizeof(uint64_t)), record->value);
+    add_prepared(runner, cake__load_le(id, sizeof(uint64_t)), record->value, (cake__claimant_t){0});
     return true;
 }
 
@@ -293,7 +307,7 @@ void cake__shard_state_enter(cake__runner_t *runner, uint64_t term)
     cake__shard_state_t *shard_state = &runner->shard_state;
     shard_state->piece_bytes = 8 * runner->loop_budget;
     shard_state->walked_keys = runner->loop_budget / 4;
-    cake__reservations_expire(&shard_state->reservations, runner->context.phase.now_ns);
+    cake__claims_expire(&shard_state->claims, runner->context.phase.now_ns);
     if (shard_state->term == term && cake__shard_state_is_current(shard_state, runner->direct.dataset))
         return;
     clear_shard_state(shard_state);
@@ -328,7 +342,7 @@ void cake__shard_state_init(cake__shard_state_t *shard_state, const cake_alloc_t
         shard_state->invocation.keys.alloc = alloc;
     shard_state->outflow.deferred.alloc = shard_state->outflow.blocks.alloc = shard_state->outflow.scratch.alloc =
         alloc;
-    cake__reservations_init(&shard_state->reservations, alloc);
+    cake__claims_init(&shard_state->claims, alloc);
     cake__host_init(&shard_state->host, alloc);
     cake__list_init(&shard_state->prepared);
     cake__map_init(&shard_state->prepared_by_id, alloc);

@@ -6,7 +6,7 @@
  *   participant.c      the two-phase commit              shard_admin.c   the plan and the surveys
  *   shard_dispatch.c   running an envelope               catalog.c       the shared scripts, functions and settings
  *   bucket_sizes.c     the sizes of the buckets          host.h          units that use the keys of other shards
- *   shared_time.c      one time for all shards           reservations.h  keeping transactions from starving
+ *   shared_time.c      one time for all shards           waiting.c       the queue for locked keys
  *   transfer.h         renaming a large value in pieces  swapping.c      SWAPDB
  *
  * These records of the hidden database are the durable state:
@@ -29,9 +29,9 @@
 #include "resp/modes/consistent/formats/envelope.h"
 #include "resp/modes/consistent/formats/plan.h"
 #include "resp/modes/consistent/formats/swaps.h"
+#include "resp/modes/consistent/leader/claims.h"
 #include "resp/modes/consistent/leader/host.h"
 #include "resp/modes/consistent/leader/recent_versions.h"
-#include "resp/modes/consistent/leader/reservations.h"
 #include "resp/modes/consistent/leader/transfer.h"
 #include "types/engine/direct.h"
 
@@ -55,7 +55,8 @@ typedef struct cake__prepared {
     cake__list_t link;
     uint64_t id;
     uint64_t since_ns; /* This leader has known of the locks since this time. */
-    uint64_t asked_ns; /* The resolver has last asked the decider at this time. */
+    uint64_t asked_ns; /* The resolver has last asked the decider at this time, which makes the locks overdue. */
+    cake__claimant_t claimant; /* Only the leader that has prepared the transaction knows its claimant. */
     cake__lock_kind_t kind;
     uint16_t decider; /* The decider of a move is its target. */
     uint64_t fence;
@@ -70,9 +71,6 @@ typedef struct cake__prepared {
     cake_slice_t keys; /* Each locked key is a u8 database and a string. The bytes follow the struct. */
     bool has_effects;
 } cake__prepared_t;
-
-/* A transaction has an exclusive lock on the keys that its effects change, and a shared lock on its other keys. */
-typedef enum cake__key_lock { CAKE__KEY_IS_FREE, CAKE__KEY_IS_SHARED, CAKE__KEY_IS_EXCLUSIVE } cake__key_lock_t;
 
 typedef struct cake__stored_state {
     uint64_t fence;           /* The shard commits only transactions that have begun with this fence. */
@@ -153,16 +151,17 @@ typedef struct cake__invocation {
     bool has_read_time; /* The current unit has run the command TIME. */
     bool may_write;     /* The current command may change its keys. */
     cake__claimant_t claimant;
-    cake_slice_t script; /* The current script has this text, digest or name. SORT has none. */
-    bool is_unchanged;   /* No key of the unit has changed since envelope.known_version. */
-    uint64_t unadmitted; /* The guard has yet to admit so many commands of the item's transaction. */
+    cake__wait_need_t need; /* The item has been refused for this need. */
+    cake_slice_t script;    /* The current script has this text, digest or name. SORT has none. */
+    bool is_unchanged;      /* No key of the unit has changed since envelope.known_version. */
+    uint64_t unadmitted;    /* The guard has yet to admit so many commands of the item's transaction. */
     /* A script is confined to this slot of slot_db. With CAKE__NO_SLOT, it may use only unsharded databases. Other
      * commands have CAKE__MANY_SLOTS. */
     unsigned slot;
     unsigned slot_db;
     unsigned checked_db;
     cake_slice_t checked_key; /* The guard has last admitted this key, which lies in the item. */
-    cake__buf_t keys;         /* A unit that may lock or reserve its keys has used these. */
+    cake__buf_t keys;         /* A unit that may lock or claim its keys has used these. */
     size_t last_key_at;
     cake__swaps_t swaps; /* Until the unit ends, the maps and sharded_dbs follow these swaps. */
 } cake__invocation_t;
@@ -185,9 +184,7 @@ typedef struct cake__shard_state {
     cake__map_t key_locks; /* The keys are hashes (cake__key_hash), and cake__key_lock_find decodes the values. */
     const cake__prepared_t *shard_lock; /* Each of these two locks has at most one holder. */
     const cake__prepared_t *bucket_lock;
-    uint64_t closed_until_ns; /* No transaction locks keys until this time, so that a wider lock gets its turn. */
-    uint64_t closing_route;   /* This route wants that lock. */
-    cake__reservations_t reservations;
+    cake__claims_t claims;
     cake__transfers_t transfers;
     cake__expiries_t expiries;
     cake__recent_versions_t recent;
@@ -236,6 +233,16 @@ static inline size_t cake__commit_version_index(cake_slice_t key)
     return cake__hash_bytes(key.data, key.len) % CAKE__COMMIT_VERSIONS;
 }
 
+/* Reads a list of keys, each of which is a u8 database and a string. Returns false after the last key. */
+static inline bool cake__key_hash_read(cake__reader_t *keys, uint64_t *hash)
+{
+    if (cake__reader_left(keys) == 0 || keys->err != 0)
+        return false;
+    const unsigned db = cake__get_u8(keys);
+    *hash = cake__key_hash(db, cake__get_string(keys, SIZE_MAX));
+    return true;
+}
+
 /* The name of a record consists of a prefix and an ID. */
 typedef struct cake__record_name {
     size_t len;
@@ -268,7 +275,10 @@ cake_slice_t cake__shard_state_prepared_effects(const struct cake__runner *runne
 void cake__shard_state_update_locks(struct cake__runner *runner, uint64_t id);
 /* Notes that a prepared write may have changed any key in the current version of the dataset. */
 void cake__shard_state_raise_commit_versions(cake__shard_state_t *shard_state);
-cake__key_lock_t cake__key_lock_find(const cake__shard_state_t *shard_state, unsigned db, cake_slice_t key);
+cake__key_lock_t cake__key_lock_find(const cake__shard_state_t *shard_state, uint64_t key_hash);
+bool cake__key_lock_is_overdue(const cake__shard_state_t *shard_state, uint64_t key_hash);
+/* Notes that the resolver asks the decider about the transaction at this time. */
+void cake__shard_state_note_question(cake__shard_state_t *shard_state, cake__prepared_t *prepared, uint64_t now_ns);
 /* Loads the stored state, the maps and the plan. */
 void cake__shard_state_read_records(struct cake__runner *runner);
 /* Ends a unit that may have stored the state, the maps or the plan. Returns false after a refusal. */
@@ -286,13 +296,29 @@ bool cake__guard_admit_command(cake__resp_call_t *call);
 bool cake__guard_admit_listing(struct cake__runner *runner, unsigned db);
 /* Returns false after a refusal if the envelope has CAKE__FOLLOWS_WRITES, and an earlier write is only prepared. */
 bool cake__guard_follow_writes(struct cake__runner *runner);
-/* Refuses the envelope, and keeps further transactions from locking keys for a moment. Returns false. */
-bool cake__guard_close(struct cake__runner *runner);
 /* These two functions replace those of runner.h for a unit of a client. A vetoed unit neither prepares nor decides. */
 void cake__guard_begin_unit(struct cake__runner *runner);
 int cake__guard_end_unit(struct cake__runner *runner, bool is_vetoed);
 /* Returns whether the reply of a command or transaction aborts the two-phase commit. */
 bool cake__guard_is_veto(const struct cake__runner *runner, cake_slice_t reply);
+
+/* waiting.c */
+/* Sets the claimant of an item. is_named is true if begun_ms comes from the envelope, and is no estimate. */
+void cake__waiting_identify(struct cake__runner *runner, uint64_t begun_ms, bool is_named);
+bool cake__waiting_meets_lock(const cake__shard_state_t *shard_state, const cake__wait_need_t *need);
+/* Returns false after a refusal if the item has to wait for a lock or an older claim. */
+bool cake__waiting_admit(struct cake__runner *runner, const cake__wait_need_t *need);
+/* Pins the keys of a unit that needs further rounds, or ends the claim of a unit that has run. */
+void cake__waiting_end_unit(struct cake__runner *runner);
+/* Leaves a claim for an item that cake__waiting_admit has refused. */
+void cake__waiting_enqueue(struct cake__runner *runner);
+/* Turns the locks of a transaction that is aborting into a claim. */
+void cake__waiting_keep_claims(struct cake__runner *runner, const cake__prepared_t *prepared);
+/* Refuses a verb without an item, which claims the shard or the moving buckets until the sender's next poll. */
+void cake__waiting_hold_back(struct cake__runner *runner, uint64_t ticket, cake__lock_kind_t kind);
+/* Calls `wake` once for each waiting claim whose need can now be met, starting with the oldest claim. */
+void cake__waiting_wake(cake__shard_state_t *shard_state, void (*wake)(void *arg, uint16_t node_id, uint64_t ticket),
+                        void *arg);
 
 /* Each of the remaining cake__serve functions implements one verb. It returns false if it needs a worker thread. */
 

@@ -89,8 +89,8 @@ void cake__shared_time_adopt(cake__runner_t *runner)
     const uint64_t begun_ms = runner->wall_ms - cake__min_u64(runner->wall_ms, envelope->waited_ms);
     const bool has_close_clock =
         envelope->begun_ms <= begun_ms + SKEW_MAX_MS && begun_ms <= envelope->begun_ms + SKEW_MAX_MS;
-    invocation->claimant =
-        (cake__claimant_t){envelope->route, has_close_clock ? envelope->begun_ms : begun_ms, envelope->waited_ms};
+    const bool names_age = has_close_clock || (envelope->begun_ms != 0 && has_cluster_time(runner));
+    cake__waiting_identify(runner, names_age ? envelope->begun_ms : begun_ms, names_age);
     invocation->has_shared_time = envelope->clock_ms != 0 && runner->context.txn.clock_lag_ms == 0 &&
                                   (has_cluster_time(runner) || is_near(runner));
     const uint64_t start_ms = find_start(runner);

@@ -193,7 +193,7 @@ static void a_clock_that_is_ahead_does_not_fail_a_script(void **state)
 }
 
 /* Another client stores a later time in a key of the owner or of the host, after the script has read its own time.
- * The first run skips those keys, so it reserves neither. */
+ * The first run skips those keys, so it pins neither. */
 static void a_script_reads_no_write_from_its_future(void **state)
 {
     for (int id = 2; id <= 3; id++) {

@@ -194,6 +194,8 @@ static void repeat_swaps(cake__runner_t *runner, const cake__swaps_t *missed, co
     shard_state->is_valid = false; /* The next item loads the maps, which may have lower epochs than before. */
 }
 
+#define REPETITION_TICKET UINT64_MAX /* No route has this ticket. */
+
 /* A shard with a sealed move still owns buckets that another shard may have taken and swapped. */
 bool cake__serve_repeat_swaps(cake__runner_t *runner)
 {
@@ -204,7 +206,7 @@ bool cake__serve_repeat_swaps(cake__runner_t *runner)
     if (err != 0)
         (void)cake__refuse(runner, CAKE__REFUSED_FAILED);
     else if (missed.dbs != 0 && !cake__list_is_empty(&shard_state->prepared))
-        (void)cake__guard_close(runner);
+        cake__waiting_hold_back(runner, REPETITION_TICKET, CAKE__LOCKS_SHARD);
     else if (missed.dbs != 0)
         repeat_swaps(runner, &missed, &newest);
     cake__bucket_maps_free(&newest);

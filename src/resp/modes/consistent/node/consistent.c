@@ -1,5 +1,6 @@
 #include "resp/modes/consistent/control/control.h"
 #include "resp/modes/consistent/node/saving.h"
+#include "resp/modes/consistent/routing/wakeups.h"
 #include "store/frontend.h"
 
 #define TICK_MS          100u
@@ -168,11 +169,14 @@ cake__execution_outcome_t cake__consistent_execute(cake__executor_t *executor, c
     if (outcome == CAKE__POSTPONED && !execution->is_on_worker && !execution->is_on_replica &&
         shard->number == CAKE__HOME)
         cake__busy_watch(consistent);
+    if (!execution->is_on_worker)
+        cake__wakeups_schedule(shard);
     return outcome;
 }
 
 static void on_executor_idle(cake__executor_t *executor)
 {
+    cake__wakeups_schedule(cake__shard_of(executor));
     cake__resp_context_check_closed(cake__shard_of(executor)->consistent->context);
 }
 
@@ -233,6 +237,7 @@ int cake__consistent_open(cake__consistent_t *consistent, const cake_redis_optio
         .status.settings = {context->events, options->max_memory_bytes, (uint64_t)policy, CAKE__STREAM_BATCH},
         .timer = CAKE_TIMER_INIT(on_tick, consistent),
         .collector = CAKE_TIMER_INIT(collect_garbage, consistent),
+        .sharding.wakeup_timer = CAKE_TIMER_INIT(cake__wakeups_send, consistent),
         .scratch.alloc = consistent->alloc,
         .changes.alloc = consistent->alloc,
         .signals.alloc = consistent->alloc,
@@ -268,6 +273,7 @@ void cake__consistent_stop(cake__consistent_t *consistent)
     consistent->store->env->ops->timer_cancel(consistent->store->env, &consistent->collector);
     consistent->store->env->ops->timer_cancel(consistent->store->env, &consistent->busy.timer);
     cake__control_stop(consistent);
+    consistent->store->env->ops->timer_cancel(consistent->store->env, &consistent->sharding.wakeup_timer);
 }
 
 void cake__consistent_free(cake__consistent_t *consistent)

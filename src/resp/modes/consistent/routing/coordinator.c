@@ -5,9 +5,8 @@
  * first. Parts that write use the two-phase commit of participant.c. The coordinator stores nothing, because the shards
  * finish its transactions if it fails (resolver.c).
  *
- * A transaction waits for a lock only while it holds none on a shard with a higher number, so no deadlock can form. The
- * first attempt prepares all parts concurrently. After a conflict, the parts prepare in the order of their shards.
- * Of a node's transactions that wait for the same key, only the oldest keeps its locks and retries. */
+ * A transaction never waits while it holds locks, so no deadlock can form. After a refusal, its locks become claims
+ * (leader/claims.h), which keep younger transactions from taking its keys. */
 #include <limits.h>
 
 #include "group/group.h"
@@ -39,17 +38,27 @@ static bool may_have_committed(const cake__routing_t *route)
     return decider != NULL && (decider->stage != CAKE__PART_DUE || cake__may_have_decided(decider->err));
 }
 
-void cake__coordinator_abort(cake__routing_t *route)
+/* The keys of a part with CAKE__RESERVES already have a claim. */
+static void release_locks(cake__routing_t *route, bool keeps_claims)
 {
     CAKE__PARTS_FOR_EACH(part, route)
     {
         if (!part->may_hold_locks)
             continue;
         CAKE_ASSERT(!may_have_committed(route));
-        (void)cake__shard_call(cake__shards_find(route->consistent, part->shard),
-                               &(cake__envelope_t){CAKE__VERB_ABORT, .id = route->id}, NULL, NULL);
+        const bool claims = keeps_claims && (part->envelope.flags & CAKE__RESERVES) == 0;
+        const cake__envelope_t envelope = {CAKE__VERB_ABORT, .id = route->id,
+                                           .patience_ms = claims ? part->envelope.patience_ms : 0};
+        (void)cake__shard_call(cake__shards_find(route->consistent, part->shard), &envelope, NULL, NULL);
+        if (claims)
+            cake__route_note_claim(route, part->shard);
         part->may_hold_locks = false;
     }
+}
+
+void cake__coordinator_abort(cake__routing_t *route)
+{
+    release_locks(route, false);
 }
 
 /* Returns whether the part's item commits without a decision. A probe or a prepare does not. */
@@ -68,39 +77,65 @@ void cake__coordinator_fail(cake__routing_t *route, const cake__route_part_t *pa
         err = CAKE_ENOTENOUGHNODES;
     if (!is_in_doubt)
         cake__coordinator_abort(route);
-    cake__hosted_release(route, false);
     route->failed_shard = part == NULL ? CAKE__HOME : part->shard;
     cake__route_answer(route, is_in_doubt ? CAKE_EUNCERTAIN : err);
 }
 
 /* Returns the error with which a bundle gives up, or 0. */
-static int check_bundle_limits(const cake__routing_t *route, const cake__route_part_t *part)
+static int check_bundle_limits(cake__routing_t *route, const cake__route_part_t *part)
 {
     const cake__shard_t *shard = cake__shards_find(route->consistent, part->shard);
     const uint64_t trips_ms = shard == NULL ? 0 : SHARED_TRIPS * shard->latency_ns / CAKE_NS_PER_MS;
-    const uint64_t limit_ms =
-        cake__is_shared_bundle(route) ? cake__min_u64(SHARED_MS + trips_ms, BUNDLE_MS) : BUNDLE_MS;
-    if (cake__now_ns(route->consistent->store->env) - route->start_ns >= limit_ms * CAKE_NS_PER_MS)
+    route->limit_ms = cake__is_shared_bundle(route) ? cake__min_u64(SHARED_MS + trips_ms, BUNDLE_MS) : BUNDLE_MS;
+    if (cake__now_ns(route->consistent->store->env) - route->start_ns >= route->limit_ms * CAKE_NS_PER_MS)
         return CAKE_ENOTENOUGHNODES;
     return part->refusal == CAKE__REFUSED_FULL ? CAKE_EBUSY : 0;
+}
+
+/* A route must not hold up other keys while it awaits anything that may take long, such as a leader. */
+static bool keeps_claims(const cake__routing_t *route, const cake__route_part_t *obstacle)
+{
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        if ((part->wait_notes & CAKE__IS_OVERDUE) != 0)
+            return false;
+    }
+    return obstacle->wait_notes != 0;
+}
+
+/* Returns how many wakeups the route has to await, or 0 if it has to poll. A transaction needs all its shards at the
+ * same time, whereas other parts can run one by one. */
+static unsigned count_wakeups(const cake__routing_t *route, bool has_claims)
+{
+    unsigned count = 0;
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        const bool is_needed =
+            count == 0 || part->envelope.verb == CAKE__VERB_PREPARE || route->isolation == CAKE__HOSTED;
+        count += is_needed && (part->wait_notes & (has_claims ? CAKE__IS_QUEUED : CAKE__IS_OVERDUE)) != 0;
+    }
+    return count;
 }
 
 /* Takes the step after a delay, unless the route has to give up on the part. */
 static void retry_step(cake__routing_t *route, const cake__route_part_t *part, void (*step)(cake__routing_t *route))
 {
     const int err = route->is_bundle ? check_bundle_limits(route, part) : 0;
+    const bool is_behind = cake__route_join_line(route);
+    const bool keeps = !is_behind && keeps_claims(route, part);
+    const unsigned wakeups = !is_behind && cake__part_is_queued(part) ? count_wakeups(route, keeps) : 0;
+    release_locks(route, keeps);
+    if (!keeps)
+        cake__route_drop_claims(route, !is_behind);
     route->step = step;
     if (err != 0)
         cake__coordinator_fail(route, part, err);
-    else if (!cake__route_wait(route, part->refusal != CAKE__REFUSED_LOCKED))
+    else if (!cake__route_wait(route, wakeups, part->refusal != CAKE__REFUSED_LOCKED))
         cake__coordinator_fail(route, part, CAKE_ENOTENOUGHNODES);
 }
 
 void cake__coordinator_retry(cake__routing_t *route, const cake__route_part_t *part)
 {
-    cake__coordinator_abort(route);
-    if (part->refusal != CAKE__REFUSED_LOCKED)
-        (void)cake__route_queue(route, route->woken_slot);
     if (part->refusal == CAKE__REFUSED_FENCED)
         route->fenced_ms = (cake__now_ns(route->consistent->store->env) - route->attempt_ns) / CAKE_NS_PER_MS;
     retry_step(route, part, begin_attempt);
@@ -270,8 +305,6 @@ static void end_running(cake__routing_t *route)
     if (obstacle != NULL && obstacle->err != 0) {
         cake__coordinator_fail(route, obstacle, obstacle->err);
     } else if (obstacle != NULL && obstacle->refusal == CAKE__REFUSED_LOCKED && !has_old_time(route)) {
-        if (route->woken_slot != 0)
-            (void)cake__route_queue(route, route->woken_slot);
         retry_step(route, obstacle, run_parts);
     } else if (obstacle != NULL) {
         cake__coordinator_retry(route, obstacle);
@@ -411,7 +444,7 @@ static void collect_votes(cake__routing_t *route)
     route->step = end_voting;
     CAKE__PARTS_FOR_EACH(part, route)
     {
-        if (part == route->decider || part->stage != CAKE__PART_DUE || (has_sent && route->is_ordered))
+        if (part == route->decider || part->stage != CAKE__PART_DUE)
             continue;
         cake__coordinator_vote(part, CAKE__VERB_PREPARE, cake__slice(NULL, 0));
         has_sent = true;
@@ -422,21 +455,6 @@ static void collect_votes(cake__routing_t *route)
         cake__route_compute(route, route->splitter->complete_decider, send_decision);
     else if (!has_sent)
         send_decision(route);
-}
-
-/* A transaction with a host reserves its keys in any order, and may be waiting for the locks of this one. */
-static bool may_wait_for(const cake__routing_t *route, const cake__route_part_t *locked)
-{
-    bool holds_locks = false;
-    if ((locked->verdict.notes & CAKE__IS_RESERVED) != 0 || has_old_time(route))
-        return false;
-    CAKE__PARTS_FOR_EACH(part, route)
-    {
-        if (part->may_hold_locks && part->shard > locked->shard)
-            return false;
-        holds_locks |= part->may_hold_locks;
-    }
-    return holds_locks || route->shard_set == 0; /* A bundle can grow in a new attempt. */
 }
 
 /* The envelopes that commit precede the client's next command in the queues of the shards. */
@@ -450,6 +468,8 @@ static void announce_commit(cake__routing_t *route)
 
 void cake__coordinator_commit(cake__routing_t *route)
 {
+    CAKE__PARTS_FOR_EACH(part, route)
+    cake__route_forget_claim(route, part->shard);
     cake__route_compute(route, merge_all_results, announce_commit);
 }
 
@@ -483,12 +503,8 @@ static void end_voting(cake__routing_t *route)
         cake__coordinator_abort(route);
         merge_results(route, obstacle);
         answer_now(route);
-    } else if (obstacle->refusal == CAKE__REFUSED_LOCKED && !cake__route_queue(route, obstacle->verdict.key_hash) &&
-               may_wait_for(route, obstacle)) {
-        route->is_ordered = true;
-        retry_step(route, obstacle, collect_votes);
     } else {
-        route->is_ordered |= obstacle->refusal == CAKE__REFUSED_LOCKED || obstacle == &route->spare;
+        route->avoids_spare |= obstacle == &route->spare;
         cake__coordinator_retry(route, obstacle);
     }
 }
@@ -529,8 +545,7 @@ static bool may_decide_here(const cake__shard_t *shard)
 }
 
 /* A shard that this node leads saves a round trip, because the decision need not travel to its leader. If the highest
- * shard is distant, such a shard decides even without keys. After a conflict, the order of the locks matters more.
- * For a bundle, a contended key matters most. */
+ * shard is distant, such a shard decides even without keys. For a bundle, a contended key matters most. */
 static cake__route_part_t *choose_decider(cake__routing_t *route)
 {
     cake__consistent_t *consistent = route->consistent;
@@ -541,14 +556,12 @@ static cake__route_part_t *choose_decider(cake__routing_t *route)
             cake__now_ns(consistent->store->env) < consistent->sharding.contended_until_ns)
             return part;
     }
-    if (route->is_ordered)
-        return highest;
     for (size_t i = route->count; i-- > 0;) {
         if (may_decide_here(cake__shards_find(consistent, route->parts[i]->shard)))
             return route->parts[i];
     }
     const uint64_t latency_ns = cake__shards_find(consistent, highest->shard)->latency_ns;
-    if (latency_ns < SAVED_MS * CAKE_NS_PER_MS)
+    if (route->avoids_spare || latency_ns < SAVED_MS * CAKE_NS_PER_MS)
         return highest;
     CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
     {
@@ -568,8 +581,8 @@ void cake__coordinator_begin_commit(cake__routing_t *route)
     const cake__shard_t *decider = cake__shards_open(route->consistent, is_lock ? CAKE__HOME : route->decider->shard);
     route->id = cake__draw_u64(route->consistent->store->env) | 1;
     route->fence = decider == NULL ? 0 : decider->fence;
-    /* The decision of a host follows within about a round, and a reservation lasts for four. */
-    const uint64_t least_ms = cake__max_u64(CAKE__LOCK_PATIENCE_MS, route->hosting.reserved_ms / 2);
+    /* The decision of a host follows within about a round, and a claim lasts for four. */
+    const uint64_t least_ms = cake__max_u64(CAKE__LOCK_PATIENCE_MS, route->hosting.lease_ms / 2);
     if (!is_lock)
         route->patience_ms = cake__min_u64(least_ms + 2 * route->fenced_ms, PATIENCE_MAX_MS);
     route->attempt_ns = cake__now_ns(route->consistent->store->env);
@@ -577,8 +590,6 @@ void cake__coordinator_begin_commit(cake__routing_t *route)
 
 static void begin_voting(cake__routing_t *route)
 {
-    for (size_t i = 1; i < route->count; i++) /* This order prevents deadlocks. */
-        CAKE_ASSERT(route->parts[i - 1]->shard < route->parts[i]->shard);
     if (awaits_leaders(route))
         return;
     if (route->decider == NULL && route->splitter != &cake__lock_splitter)
@@ -589,7 +600,7 @@ static void begin_voting(cake__routing_t *route)
 
 /* ---- Starting ---------------------------------------------------------------------------------------------------- */
 
-/* Clients that block on the same keys may list them in different orders, and still need the same queue. */
+/* Clients that block on the same keys may list them in different orders, and still need the same line. */
 static unsigned find_lowest_slot(const cake__command_t *command, const cake__resp_request_t *request)
 {
     unsigned slot = UINT_MAX;
@@ -640,16 +651,16 @@ static void spread_scripts(cake__routing_t *route)
 
 /* Clients of BLPOP and similar commands are served in the order in which they blocked. Returns whether this pop must
  * wait, because an earlier client's pop on the same slot has met a lock or a move and is still being retried. A pop
- * with a host needs several rounds, so it keeps its place in the queue until it has its reply. */
+ * with a host needs several rounds, so it keeps its place in the line until it has its reply. */
 static bool awaits_woken_clients(cake__routing_t *route)
 {
     if (route->woken_slot != 0 && route->isolation == CAKE__HOSTED)
-        return cake__route_queue(route, route->woken_slot);
+        return cake__route_join_line(route);
     if (route->woken_slot == 0 || route->waits > 0)
         return false;
-    if (cake__route_queue(route, route->woken_slot))
+    if (cake__route_join_line(route))
         return true;
-    (void)cake__route_queue(route, 0);
+    cake__route_leave_line(route);
     return false;
 }
 

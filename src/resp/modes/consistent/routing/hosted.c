@@ -5,8 +5,8 @@
  *                      └─────────────────────────────┘ The run differs from its transcript.
  *
  * A *probe* returns the results of the calls, and neither locks nor logs anything. The transaction never waits while it
- * holds locks, so it cannot deadlock. Reservations (leader/reservations.h) keep its keys unchanged between the rounds,
- * and keep it from starving. */
+ * holds locks, so it cannot deadlock. Its claims (leader/claims.h) pin its keys between the rounds, and keep it from
+ * starving. */
 #include <inttypes.h>
 
 #include "group/group.h"
@@ -16,13 +16,12 @@
 #include "store/frontend.h"
 
 #define WASTED_PREPARES  2u   /* After so many prepares that did not match, only a matching run is prepared. */
-#define OPTIMISTIC_READS 2u   /* After so many failed validations, a read reserves its keys. */
-#define OPTIMISTIC_PART  8u   /* A read also reserves its keys after this fraction of its timeout. */
+#define OPTIMISTIC_READS 2u   /* After so many failed validations, a read pins its keys. */
+#define OPTIMISTIC_PART  8u   /* A read also pins its keys after this fraction of its timeout. */
 #define LOCKING_READS    4u   /* After so many failed validations, a read locks its keys. */
 #define PATIENT_ROUNDS   8u   /* In this round, a script moves to the shard that gets most of its commands. */
 #define BUNDLE_ROUNDS    32u  /* A bundle gives up after this many rounds. */
 #define STALLED_ROUNDS   100u /* A unit fails after so many rounds in which no further call has matched. */
-#define RESERVED_MS      250u /* A reservation lasts this long, plus several times the latest round. */
 
 /* The error for a timeout blames the size of a script if the script has run this many rounds without waiting, or has
  * sent this many bytes of commands. If it had to wait in the second half of its time, the error blames the shard. */
@@ -37,57 +36,25 @@ static uint64_t now_ns(const cake__routing_t *route)
     return cake__now_ns(route->consistent->store->env);
 }
 
-/* ---- Reservations ------------------------------------------------------------------------------------------------ */
+/* ---- Pins -------------------------------------------------------------------------------------------------------- */
 
-static uint64_t reservation_ms(uint64_t round_ns)
+static uint64_t find_lease_ms(uint64_t round_ns)
 {
-    return RESERVED_MS + 4 * round_ns / CAKE_NS_PER_MS;
+    return CAKE__CLAIM_MS + 4 * round_ns / CAKE_NS_PER_MS;
 }
 
 /* On slow links, the rounds before PATIENT_ROUNDS could use up the whole time of a read whose keys keep changing. */
-static bool must_reserve_reads(const cake__routing_t *route)
+static bool must_pin_reads(const cake__routing_t *route)
 {
     const uint64_t timeout_ns = route->consistent->groups->options.timeout_ms * CAKE_NS_PER_MS;
     return route->hosting.conflicts >= OPTIMISTIC_READS || route->hosting.rounds >= PATIENT_ROUNDS ||
            (route->hosting.rounds > 1 && now_ns(route) - route->start_ns >= timeout_ns / OPTIMISTIC_PART);
 }
 
-static void note_reservation(cake__hosting_t *hosting, uint16_t shard)
-{
-    for (cake__reader_t shards = cake__reader(hosting->reserved.data, hosting->reserved.len);
-         cake__reader_left(&shards) > 0;) {
-        if (cake__get_u16(&shards) == shard)
-            return;
-    }
-    cake__put_u16(&hosting->reserved, shard);
-}
-
-static bool has_part(const cake__routing_t *route, uint16_t shard)
-{
-    CAKE__PARTS_FOR_EACH(part, route)
-    {
-        if (part->shard == shard)
-            return true;
-    }
-    return false;
-}
-
-void cake__hosted_release(cake__routing_t *route, bool skips_parts)
-{
-    cake__buf_t *reserved = &route->hosting.reserved;
-    for (cake__reader_t shards = cake__reader(reserved->data, reserved->len); cake__reader_left(&shards) > 0;) {
-        const uint16_t shard = cake__get_u16(&shards);
-        if (!skips_parts || !has_part(route, shard))
-            (void)cake__shard_call(cake__shards_find(route->consistent, shard),
-                                   &(cake__envelope_t){CAKE__VERB_ABORT, .route = route->ticket}, NULL, NULL);
-    }
-    cake__buf_clear(reserved);
-}
-
-static void ask_for_reservation(cake__route_part_t *part)
+static void ask_for_pins(cake__route_part_t *part)
 {
     part->envelope.flags |= CAKE__RESERVES;
-    note_reservation(&part->route->hosting, part->shard);
+    cake__route_note_claim(part->route, part->shard);
 }
 
 /* ---- Obstacles --------------------------------------------------------------------------------------------------- */
@@ -107,31 +74,10 @@ static void note_obstacle(cake__hosting_t *hosting, const cake__route_part_t *pa
     hosting->obstacle = part->shard;
 }
 
-/* Returns whether a unit that locks whole shards has found the same shard locked for longer than a reservation lasts.
- * Such a lock may belong to a failed node, and the unit must not block all other shards while it waits. */
-static bool meets_lasting_lock(cake__routing_t *route, const cake__route_part_t *obstacle)
-{
-    cake__hosting_t *hosting = &route->hosting;
-    bool is_still_locked = false;
-    CAKE__PARTS_FOR_EACH(part, route)
-    is_still_locked |= part->shard == hosting->locked_shard && part->refusal == CAKE__REFUSED_LOCKED;
-    if (!is_still_locked || hosting->locked_ns == 0) {
-        hosting->locked_shard = obstacle->shard;
-        hosting->locked_ns = now_ns(route);
-    }
-    const uint64_t locked_ms = (now_ns(route) - hosting->locked_ns) / CAKE_NS_PER_MS;
-    return hosting->locks_shards && locked_ms > CAKE__PREEMPTING_MS + hosting->reserved_ms;
-}
-
-/* A transaction that has waited long keeps its reservations, so it gathers its keys one by one. */
 static void retry(cake__routing_t *route, const cake__route_part_t *obstacle)
 {
     const bool is_locked = obstacle->refusal == CAKE__REFUSED_LOCKED;
-    const bool is_queued = is_locked && route->woken_slot == 0 && cake__route_queue(route, obstacle->verdict.key_hash);
-    cake__coordinator_abort(route);
-    const bool is_stuck = meets_lasting_lock(route, obstacle);
-    if (!is_locked || is_queued || is_stuck || now_ns(route) - route->start_ns < CAKE__PREEMPTING_MS * CAKE_NS_PER_MS)
-        cake__hosted_release(route, false);
+    route->hosting.awaited_key = is_locked ? obstacle->verdict.key_hash : 0;
     distrust_transcript(&route->hosting);
     route->hosting.obstructed_rounds = route->hosting.rounds;
     route->hosting.obstructed_ns = now_ns(route);
@@ -150,7 +96,6 @@ static void restart(cake__routing_t *route)
 static void answer_with_error(cake__routing_t *route, cake_slice_t error)
 {
     cake__coordinator_abort(route);
-    cake__hosted_release(route, false);
     cake__item_result_encode(&(cake__item_result_t){.db = route->item.db}, &route->outcome);
     cake__put_string(&route->outcome, error);
     cake__route_answer(route, 0);
@@ -371,7 +316,7 @@ static size_t find_failed_guess(const cake__route_part_t *part)
     const cake__routing_t *route = part->route;
     const uint64_t key_hash = part->verdict.key_hash;
     const bool is_awaited = part->refusal == CAKE__REFUSED_LOCKED &&
-                            (key_hash != 0 ? key_hash == route->awaited_key : part->certain_count > 0);
+                            (key_hash != 0 ? key_hash == route->hosting.awaited_key : part->certain_count > 0);
     const size_t position = part->failed_call != 0 ? part->failed_call - 1 : part->certain_count;
     return is_awaited || part->refusal == CAKE__REFUSED_MOVED || position < part->certain_count ? part->count
                                                                                                 : position;
@@ -415,8 +360,6 @@ static void end_calls(cake__routing_t *route)
 {
     const cake__route_part_t *obstacle = cake__coordinator_review(route), *veto = find_veto(route);
     const cake__route_part_t *failed = obstacle != NULL && obstacle->err != 0 ? obstacle : veto;
-    if (obstacle == NULL)
-        route->hosting.locked_ns = 0;
     if ((failed != NULL || obstacle != NULL) && drops_guess(route, failed != NULL ? failed : obstacle))
         return;
     if (failed != NULL && failed->err != 0)
@@ -459,9 +402,9 @@ static void send_calls(cake__routing_t *route)
         part->item = (cake__item_t){CAKE__ITEM_CALLS,       .db = item->db,
                                     .protocol = 2,          .keeps_idle_times = item->keeps_idle_times,
                                     .author = item->author, .user = item->user};
-        part->envelope.patience_ms = hosting->reserved_ms;
-        if (hosting->report.has_writes || must_reserve_reads(route))
-            ask_for_reservation(part);
+        part->envelope.patience_ms = hosting->lease_ms;
+        if (hosting->report.has_writes || must_pin_reads(route))
+            ask_for_pins(part);
         if (hosting->is_prepared && hosting->locks_shards)
             part->envelope.flags |= CAKE__LOCKS_ALL;
         uint8_t certain_count[sizeof(uint32_t)];
@@ -498,7 +441,7 @@ static void request_maps(cake__routing_t *route, const cake__remote_call_t *call
 }
 
 /* A script may declare no keys, or other keys than those that it uses most. A run without writes may have ended early
- * because of a guess. Returns whether the script starts again on another shard. The script keeps its reservations,
+ * because of a guess. Returns whether the script starts again on another shard. The script keeps its claims,
  * because it probably needs the same keys there. */
 static bool moves_host(cake__routing_t *route)
 {
@@ -566,7 +509,7 @@ static void take_report(cake__routing_t *route)
     hosting->bytes = host->bytes;
     host->bytes = (cake__buf_t){.alloc = hosting->bytes.alloc};
     hosting->wasted_prepares += host->envelope.verb == CAKE__VERB_DECIDE;
-    hosting->reserved_ms = reservation_ms(now_ns(route) - hosting->round_ns);
+    hosting->lease_ms = find_lease_ms(now_ns(route) - hosting->round_ns);
     hosting->round_ns = now_ns(route);
     hosting->rounds++;
     if (!cake__host_report_decode(cake__buf_slice(&hosting->bytes), &hosting->report)) {
@@ -579,11 +522,11 @@ static void take_report(cake__routing_t *route)
     }
     hosting->needs_locks |= hosting->report.needs_locks;
     if (hosting->report.has_writes)
-        note_reservation(hosting, host->shard);
+        cake__route_note_claim(route, host->shard);
     if (!has_time_left(route))
         return;
     if (hosting->report.calls.len == 0) {
-        cake__hosted_release(route, false);
+        cake__route_drop_claims(route, false);
         restart(route);
         return;
     }
@@ -597,7 +540,6 @@ static void end_validation(cake__routing_t *route)
     const cake__route_part_t *obstacle = cake__coordinator_review(route);
     route->hosting.conflicts += obstacle != NULL;
     if (obstacle == NULL) {
-        cake__hosted_release(route, true);
         cake__coordinator_answer(route);
     } else if (obstacle->err != 0) {
         cake__coordinator_fail(route, obstacle, obstacle->err);
@@ -637,22 +579,20 @@ static void accept_run(cake__routing_t *route)
     const cake__route_part_t *host = route->decider;
     note_confined_scripts(route);
     if (host->envelope.verb == CAKE__VERB_DECIDE) {
-        cake__hosted_release(route, true);
         cake__coordinator_commit(route);
     } else if ((host->verdict.notes & CAKE__HAS_CALLED) != 0 && host->result.wait_ms == 0) {
         validate_probes(route);
     } else {
-        cake__hosted_release(route, false);
         cake__coordinator_answer(route);
     }
 }
 
-/* The reservations keep the keys unchanged, so that none of them is newer than the time of the next attempt. */
+/* The pins keep the keys unchanged, so that none of them is newer than the time of the next attempt. */
 static void renew_time(cake__routing_t *route)
 {
     cake__hosting_t *hosting = &route->hosting;
     hosting->conflicts = (unsigned)cake__max_u64(hosting->conflicts, OPTIMISTIC_READS);
-    note_reservation(hosting, hosting->host);
+    cake__route_note_claim(route, hosting->host);
     distrust_transcript(hosting);
     cake__coordinator_retry(route, route->decider);
 }
@@ -669,7 +609,6 @@ static void end_run(cake__routing_t *route)
         take_report(route);
     } else if (host->refusal == CAKE__REFUSED_VETOED) {
         cake__coordinator_abort(route);
-        cake__hosted_release(route, false);
         cake__coordinator_answer(route);
     } else if (host->refusal == CAKE__REFUSED_CHANGED && (host->verdict.notes & CAKE__IS_UNTIMELY) != 0) {
         renew_time(route);
@@ -690,9 +629,9 @@ static void run_host(cake__routing_t *route, cake__shard_verb_t verb)
     route->step = end_run;
     host->item.suits_replica = false;
     host->envelope.flags |= CAKE__HOSTS | CAKE__GRANTS_LOCKS;
-    host->envelope.patience_ms = hosting->reserved_ms;
-    if (must_reserve_reads(route))
-        ask_for_reservation(host);
+    host->envelope.patience_ms = hosting->lease_ms;
+    if (must_pin_reads(route))
+        ask_for_pins(host);
     if (verb == CAKE__VERB_DECIDE)
         cake__coordinator_list_prepared(route, &hosting->transcript);
     host->envelope.data = cake__buf_slice(&hosting->transcript);
@@ -718,7 +657,7 @@ static bool leaves_home(cake__routing_t *route)
         return false;
     route->hosting.host = led->number;
     route->hosting.has_moved = true;
-    cake__hosted_release(route, false);
+    cake__route_drop_claims(route, false);
     restart(route);
     return true;
 }
@@ -729,13 +668,11 @@ void cake__hosted_start(cake__routing_t *route)
     cake__hosting_t *hosting = &route->hosting;
     if (leaves_home(route))
         return;
-    if (route->ticket == 0)
-        route->ticket = cake__draw_u64(route->consistent->store->env) | 1;
     if (!cake__route_keeps_time(route))
         route->clock_ms = 0;
     hosting->transcript.max = 2 * CAKE__REMOTE_BYTES_MAX;
     CAKE__SHARDS_FOR_EACH(shard, &route->consistent->sharding)
-    hosting->reserved_ms = cake__max_u64(hosting->reserved_ms, reservation_ms(shard->latency_ns));
+    hosting->lease_ms = cake__max_u64(hosting->lease_ms, find_lease_ms(shard->latency_ns));
     hosting->round_ns = now_ns(route);
     run_host(route, CAKE__VERB_RUN);
 }

@@ -120,6 +120,7 @@ static void end_round(cake__routing_t *route)
     const size_t earlier_count = route->answered;
     const cake__route_part_t *first = route->units[route->answered].part;
     const bool is_urgent = first == NULL || first->refusal == CAKE__REFUSED_MOVED;
+    const bool is_queued = first != NULL && cake__part_is_queued(first);
     CAKE_ASSERT(route->pending == 0);
     CAKE__PARTS_FOR_EACH(part, route)
     {
@@ -140,7 +141,7 @@ static void end_round(cake__routing_t *route)
         route->bundle_max = cake__min_u64(route->bundle_max + route->bundle_max / 2 + 1, route->unit_count);
     if (route->answered > earlier_count || route->trail.err != 0)
         answer_with_replies(route, earlier_count);
-    else if (!cake__route_wait(route, is_urgent))
+    else if (!cake__route_wait(route, is_queued, is_urgent))
         fail_open_units(route, CAKE_ENOTENOUGHNODES);
 }
 

@@ -6,10 +6,7 @@
 #include "resp/modes/consistent/leader/runner.h"
 #include "store/frontend.h"
 
-#define DELAY_SHARE     32u /* A retry is delayed by at most 2 ms plus this fraction of the time waited so far. */
-#define DELAY_MAX_MS    30u
-#define QUEUED_MS       1000u /* The first route of a queue counts as stuck after this time. */
-#define OPERATION_BYTES 8u    /* Dividing or merging this many bytes counts as one operation of the loop's budget. */
+#define OPERATION_BYTES 8u /* Dividing or merging this many bytes counts as one operation of the loop's budget. */
 #define REPORTED_BYTES  (64u << 10) /* The caller does not hear of fewer bytes of early replies. */
 
 /* ---- Parts ------------------------------------------------------------------------------------------------------- */
@@ -115,62 +112,18 @@ cake_slice_t cake__part_reply(const cake__route_part_t *part)
     return cake__get_string(&replies, SIZE_MAX);
 }
 
-/* ---- Queues ------------------------------------------------------------------------------------------------------ */
-
-/* The list of routes is sorted by age. */
-static cake__routing_t *first_in_queue(cake__consistent_t *consistent, uint64_t key_hash)
-{
-    if (key_hash == 0)
-        return NULL;
-    CAKE_LIST_FOR_EACH(link, &consistent->sharding.routes)
-    {
-        cake__routing_t *route = CAKE_CONTAINER_OF(link, cake__routing_t, link);
-        if (route->awaited_key == key_hash)
-            return route;
-    }
-    return NULL;
-}
-
-static bool is_queued(const cake__routing_t *route)
-{
-    return route->awaited_key != 0 && first_in_queue(route->consistent, route->awaited_key) != route;
-}
-
-bool cake__route_queue(cake__routing_t *route, uint64_t key_hash)
-{
-    cake_env_t *env = route->consistent->store->env;
-    const uint64_t left_key = route->awaited_key == key_hash || is_queued(route) ? 0 : route->awaited_key;
-    if (route->awaited_key != key_hash)
-        route->turn_ns = cake__now_ns(env);
-    route->awaited_key = key_hash;
-    cake__routing_t *next = first_in_queue(route->consistent, left_key);
-    if (next != NULL) {
-        next->turn_ns = cake__now_ns(env);
-        if (next->timer.is_armed)
-            cake__timer_arm_ms(env, &next->timer, 0);
-    }
-    return is_queued(route);
-}
-
 /* ---- Rounds ------------------------------------------------------------------------------------------------------ */
 
 static void free_route(cake__routing_t *route)
 {
     const cake_alloc_t *alloc = route->consistent->alloc;
-    cake__buf_t *const buffers[] = {&route->bytes,
-                                    &route->outcome,
-                                    &route->reply,
-                                    &route->trace,
-                                    &route->gaps,
-                                    &route->trail,
-                                    &route->scripts,
-                                    &route->slots,
-                                    &route->uses,
-                                    &route->hosting.scripts,
-                                    &route->hosting.bytes,
-                                    &route->hosting.transcript,
-                                    &route->hosting.reserved,
-                                    &route->hosting.new_owners};
+    cake__buf_t *const buffers[] = {&route->bytes,         &route->outcome,
+                                    &route->reply,         &route->trace,
+                                    &route->gaps,          &route->trail,
+                                    &route->scripts,       &route->slots,
+                                    &route->uses,          &route->hosting.scripts,
+                                    &route->hosting.bytes, &route->hosting.transcript,
+                                    &route->claims,        &route->hosting.new_owners};
     route->consistent->store->env->ops->timer_cancel(route->consistent->store->env, &route->timer);
     cake__list_remove(&route->link);
     cake__route_clear_parts(route);
@@ -212,14 +165,9 @@ static void advance_route(void *arg)
     settle_route(route);
 }
 
-/* A queued route retries only if the first one is stuck, for example on a shard that the others do not need. */
-static void on_timer(void *arg)
+static void on_timer(void *route)
 {
-    cake__routing_t *route = arg;
-    const cake__routing_t *first = first_in_queue(route->consistent, route->awaited_key);
-    if (first == NULL || first == route ||
-        cake__now_ns(route->consistent->store->env) - first->turn_ns >= QUEUED_MS * CAKE_NS_PER_MS ||
-        !cake__route_wait(route, false))
+    if (cake__route_end_wait(route))
         advance_route(route);
 }
 
@@ -248,28 +196,13 @@ static void count_crossing(const cake__routing_t *route)
 void cake__route_answer(cake__routing_t *route, int err)
 {
     count_crossing(route);
-    (void)cake__route_queue(route, 0);
+    cake__route_leave_line(route);
+    cake__route_drop_claims(route, false);
     if (route->stream.id != 0)
         cake__transfer_end(route);
     route->step = NULL;
     route->has_outcome = route->is_answered = true;
     route->outcome_err = err != 0 || route->outcome.err == 0 ? err : CAKE_EUNCERTAIN;
-}
-
-/* Transactions that conflict retry at random times, so that one of them wins. */
-bool cake__route_wait(cake__routing_t *route, bool is_urgent)
-{
-    cake_env_t *env = route->consistent->store->env;
-    const uint64_t waited_ms = (cake__now_ns(env) - route->start_ns - route->untimed_ns) / CAKE_NS_PER_MS;
-    if (route->consistent->sharding.is_stopped || waited_ms >= route->consistent->groups->options.timeout_ms ||
-        (route->caller.is_abandoned != NULL &&
-         route->caller.is_abandoned(route->caller.arg, waited_ms >= CAKE__DELAYED_MS)))
-        return false;
-    const uint64_t polled_ms = cake__min_u64(waited_ms, (cake__now_ns(env) - route->turn_ns) / CAKE_NS_PER_MS);
-    const uint64_t most_ms = is_queued(route) ? QUEUED_MS : cake__min_u64(2 + polled_ms / DELAY_SHARE, DELAY_MAX_MS);
-    cake__timer_arm_ms(env, &route->timer, is_urgent && route->waits < 2 ? 0 : 1 + cake__draw_u64(env) % most_ms);
-    route->waits++;
-    return true;
 }
 
 static void stop_route(cake__routing_t *route)
@@ -377,12 +310,14 @@ void cake__route_compute(cake__routing_t *route, void (*compute)(cake__routing_t
 static void note_error(cake__route_part_t *part, int err)
 {
     part->err = err == CAKE_ENOTFOUND ? 0 : err;
+    part->wait_notes = 0;
     part->refusal = err == CAKE_ENOTFOUND ? CAKE__REFUSED_MOVED : CAKE__ACCEPTED;
     if (err == CAKE_ENOTFOUND)
         cake__shards_refresh(part->route->consistent);
 }
 
-static void note_verdict(cake__route_part_t *part, int err, const cake__shard_verdict_t *verdict)
+/* An envelope that has run ends its claim, unless it pins its keys for further rounds. */
+static void note_verdict(cake__route_part_t *part, int err, const cake__shard_verdict_t *verdict, bool pins)
 {
     note_error(part, err);
     if (err != 0)
@@ -390,12 +325,17 @@ static void note_verdict(cake__route_part_t *part, int err, const cake__shard_ve
     part->refusal = verdict->refusal;
     part->last_number = cake__max_u64(part->last_number, verdict->number);
     part->verdict.held_locks = verdict->held_locks;
+    part->wait_notes = verdict->notes & (CAKE__IS_QUEUED | CAKE__IS_OVERDUE | CAKE__IS_UNTIMELY);
+    if (cake__part_is_queued(part))
+        cake__route_note_claim(part->route, part->shard);
+    else if (verdict->refusal == CAKE__ACCEPTED && !pins)
+        cake__route_forget_claim(part->route, part->shard);
 }
 
 static void on_signal_verdict(int err, const cake__shard_verdict_t *verdict, void *arg)
 {
     cake__route_part_t *part = arg;
-    note_verdict(part, err, verdict);
+    note_verdict(part, err, verdict, false);
     cake__route_resume(part->route);
 }
 
@@ -421,7 +361,7 @@ bool cake__route_keeps_time(cake__routing_t *route)
 static void on_item_verdict(int err, const cake__shard_verdict_t *verdict, void *arg)
 {
     cake__route_part_t *part = arg;
-    note_verdict(part, err, verdict);
+    note_verdict(part, err, verdict, (part->envelope.flags & (CAKE__RESERVES | CAKE__HOSTS)) == CAKE__RESERVES);
     if (err == 0)
         note_timing(part, verdict);
     if (err == 0 && (verdict->notes & CAKE__HAS_ROAMED) != 0)
@@ -483,7 +423,8 @@ static void stamp_envelope(cake__routing_t *route, cake__envelope_t *envelope)
         envelope->flags |= CAKE__HAS_LEAST_TIME;
         envelope->least_ms = route->least_ms;
     }
-    if (!route->is_timed)
+    /* A route that may have claims on several shards needs the same age on all of them. */
+    if (!route->is_timed && !(route->knows_hosts && (route->isolation == CAKE__HOSTED || route->id != 0)))
         return;
     route->begun_ms = route->begun_ms != 0 ? route->begun_ms : cake__shards_time_ms(consistent) - envelope->waited_ms;
     envelope->flags |= CAKE__IS_TIMED;
@@ -496,18 +437,15 @@ void cake__part_send(cake__route_part_t *part)
     cake__routing_t *route = part->route;
     cake_env_t *env = route->consistent->store->env;
     part->result = (cake__item_result_t){.db = part->item.db};
-    part->envelope.flags |=
-        (route->is_bundle ? CAKE__BUNDLE | CAKE__SHORT_REPLY : 0) | (route->knows_hosts ? CAKE__KNOWS_HOSTS : 0);
-    /* A read on several shards needs the versions of their leaders, and a route that waits needs its reservation. */
+    part->envelope.flags |= (route->is_bundle ? CAKE__BUNDLE | CAKE__SHORT_REPLY : 0) |
+                            (route->knows_hosts ? CAKE__KNOWS_HOSTS : 0) |
+                            (route->gets_wakeups ? CAKE__AWAITS_WAKEUP : 0);
+    /* A read on several shards needs the versions of their leaders, and a route that waits has a claim there. */
     part->item.suits_replica &=
         part->envelope.verb == CAKE__VERB_RUN && route->waits == 0 && (route->unit_count > 0 || route->count == 1);
-    /* A reservation would keep the key idle until the turn of a queued route. */
-    if ((route->waits > 0 && !is_queued(route)) || route->isolation == CAKE__HOSTED) {
-        route->ticket = route->ticket != 0 ? route->ticket : cake__draw_u64(env) | 1;
-        part->envelope.route = route->ticket;
-    }
-    if (part->envelope.route != 0 || route->is_timed)
-        part->envelope.waited_ms = (cake__now_ns(env) - route->start_ns) / CAKE_NS_PER_MS;
+    part->envelope.route = route->ticket;
+    part->envelope.patience_ms = part->envelope.patience_ms != 0 ? part->envelope.patience_ms : CAKE__CLAIM_MS;
+    part->envelope.waited_ms = (cake__now_ns(env) - route->start_ns) / CAKE_NS_PER_MS;
     stamp_envelope(route, &part->envelope);
     if (part->sets.len > 0)
         part->envelope.sets = cake__buf_slice(&part->sets);
@@ -542,9 +480,12 @@ cake__routing_t *cake__route_new(cake__consistent_t *consistent, const cake__ite
     route->bytes.alloc = route->outcome.alloc = route->reply.alloc = route->trace.alloc = route->gaps.alloc = alloc;
     route->trail.alloc = route->scripts.alloc = route->request.alloc = route->maps.alloc = alloc;
     route->slots.alloc = route->uses.alloc = route->hosting.scripts.alloc = route->hosting.bytes.alloc = alloc;
-    route->hosting.transcript.alloc = route->hosting.reserved.alloc = route->hosting.new_owners.alloc = alloc;
+    route->hosting.transcript.alloc = route->claims.alloc = route->hosting.new_owners.alloc = alloc;
     route->knows_hosts = cake__store_may_ask(consistent->store, CAKE__FEATURE_CROSS_SHARD);
     route->shares_time = route->knows_hosts && cake__store_may_ask(consistent->store, CAKE__FEATURE_CLUSTER_TIME);
+    route->gets_wakeups = route->shares_time && cake__store_may_ask(consistent->store, CAKE__FEATURE_WAKEUPS);
+    route->limit_ms = UINT64_MAX;
+    route->ticket = ++consistent->sharding.last_ticket;
     route->may_cross = route->knows_hosts && !item->has_one_db;
     init_part(&route->spare, route, CAKE__HOME);
     cake__list_init(&route->link);

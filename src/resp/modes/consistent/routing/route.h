@@ -1,9 +1,10 @@
 /* route.h: an item on its way to the shards that own its keys. The caller gets one result, as from a single group.
  *
- *   route.c         parts, retries and the result      split_commands.c   dividing commands and MULTI by their keys
+ *   route.c         parts, rounds and the result       split_commands.c   dividing commands and MULTI by their keys
  *   pipeline.h      several commands at a time         split_database.c   commands on whole databases, and broadcasts
  *   coordinator.c   one command, atomically            split_transfer.c   RENAME, COPY and MOVE
  *   hosted.c        any command, through a host        split_request.c    the requests of the C API
+ *   waits.c         delays and claims                  wakeups.h          ending the delays
  *
  * A route consists of *parts*, one for each shard, and works in rounds: it sends some parts, and takes its next step
  * when all of them have their verdicts. A refused command has not run, so it can be sent again. A part that has timed

@@ -22,6 +22,7 @@ typedef struct cake__route_part {
 
     int err;
     cake__shard_refusal_t refusal;
+    unsigned wait_notes; /* The latest verdict has these of CAKE__IS_QUEUED, CAKE__IS_OVERDUE and CAKE__IS_UNTIMELY. */
     cake__shard_verdict_t verdict; /* The verdict and the result of the latest item point into `bytes`. */
     cake__item_result_t result;
     cake__buf_t bytes;
@@ -57,18 +58,14 @@ typedef struct cake__hosting {
     cake__buf_t new_owners;
     bool is_prepared; /* The current round prepares, and does not just probe. */
     cake__buf_t transcript;
-    cake__buf_t reserved; /* These u16 shards may hold reservations of the route. */
-    uint64_t reserved_ms;
+    uint64_t lease_ms; /* The claims of the route outlast a few rounds. */
     uint64_t round_ns; /* The current round has begun at this time. */
     unsigned rounds;
     unsigned obstructed_rounds; /* The latest obstacle has come after this many rounds. */
     uint64_t obstructed_ns;     /* The latest obstacle has come at this time, or the member is 0. */
     bool has_obstacle;          /* The shard `obstacle` was the latest to hold the unit up or to fail its guesses. */
     uint16_t obstacle;
-    /* Since the time locked_ns, every attempt has found a lock on the shard locked_shard. A time of 0 means that the
-     * latest attempt has met no obstacle. */
-    uint64_t locked_ns;
-    uint16_t locked_shard;
+    uint64_t awaited_key;     /* The latest obstacle was the key with this hash, unless the hash is 0. */
     unsigned advanced_rounds; /* This round has had the most certain calls since then, which had longest_len bytes. */
     uint64_t longest_len;
     unsigned wasted_prepares;
@@ -114,10 +111,15 @@ struct cake__routing {
     cake_timer_t timer;
     unsigned waits;
     uint64_t start_ns;
-    uint64_t untimed_ns;  /* This much time since the start does not count against the timeout. */
-    uint64_t ticket;      /* A route that has had to wait reserves keys under this random number. */
-    uint64_t awaited_key; /* The route is in the queue of the key with this hash, unless the hash is 0. */
-    uint64_t turn_ns;     /* The route has entered its queue, or become the first, at this time. */
+    uint64_t untimed_ns;      /* This much time since the start does not count against the timeout. */
+    uint64_t limit_ms;        /* A bundle gives up after this time, even if its timeout has not passed. */
+    uint64_t ticket;          /* This number identifies the route's claims. */
+    cake__buf_t claims;       /* These u16 shards may have a claim of the route. */
+    unsigned wakeups;         /* So many wakeups have arrived since the latest attempt began. */
+    unsigned awaited_wakeups; /* The timer's delay ends after so many wakeups, unless the number is 0. */
+    bool is_in_line;          /* The route waits with the other woken clients of woken_slot. */
+    uint64_t turn_ns;         /* The route has entered that line, or become the first, at this time. */
+    bool gets_wakeups;        /* All nodes have CAKE__FEATURE_WAKEUPS. */
     bool is_released;
     bool knows_hosts; /* All nodes have CAKE__FEATURE_CROSS_SHARD. */
     bool shares_time; /* All nodes have CAKE__FEATURE_CLUSTER_TIME. */
@@ -128,7 +130,7 @@ struct cake__routing {
     uint64_t least_ms; /* The node had this time when it first sent the current commands, unless the time is 0. */
     bool awaits_time;  /* The route keeps its times until the shard lagging_shard has reached them. */
     uint16_t lagging_shard;
-    bool is_outdated; /* A key has been newer than the time of a script, so the route needs a host's reservations. */
+    bool is_outdated; /* A key has been newer than the time of a script, so the route needs a host's pins. */
 
     cake_work_t work;
     void (*compute)(cake__routing_t *route); /* A worker thread owns the route while this function is set. */
@@ -167,13 +169,13 @@ struct cake__routing {
     /* coordinator.c */
     const cake__splitter_t *splitter;
     cake__route_isolation_t isolation;
-    bool is_whole;   /* The only part has the unchanged item, so its result needs no merging. */
-    bool is_ordered; /* The parts prepare one after the other. */
-    bool needs_home; /* The home group has to be the decider or the host. */
+    bool is_whole;     /* The only part has the unchanged item, so its result needs no merging. */
+    bool avoids_spare; /* A decider without keys has refused the route. */
+    bool needs_home;   /* The home group has to be the decider or the host. */
     bool changes_catalog;
     bool changes_functions;
     bool lacks_functions; /* A shard may not have the changed functions yet. */
-    uint64_t woken_slot;  /* After a refusal, the pop of a woken client enters this queue. Other routes have 0. */
+    uint64_t woken_slot;  /* After a refusal, the pop of a woken client enters this line. Other routes have 0. */
     unsigned attempts;
     uint64_t attempt_ns;
     uint64_t fenced_ms; /* The latest attempt that was fenced has run this long, so the next one gets more patience. */
@@ -235,13 +237,31 @@ bool cake__route_keeps_time(cake__routing_t *route);
 cake_slice_t cake__part_reply(const cake__route_part_t *part);
 /* Ends a callback that the route has counted in `pending`. */
 void cake__route_resume(void *route);
-/* Moves the route to the queue of a locked key, or out of all queues if the hash is 0. Returns whether an older route
- * of this node waits for that key. cake__route_wait then delays the route until its turn. */
-bool cake__route_queue(cake__routing_t *route, uint64_t key_hash);
-/* Delays the next step, except for the first retry if is_urgent is true. Returns false if the route has to give up. */
-bool cake__route_wait(cake__routing_t *route, bool is_urgent);
 /* Gives the caller an error, or else route->outcome. The route takes no further step unless it sets one again. */
 void cake__route_answer(cake__routing_t *route, int err);
+
+/* waits.c */
+void cake__route_note_claim(cake__routing_t *route, uint16_t shard);
+/* Notes that an envelope has ended the claim on this shard, or is about to end it. */
+void cake__route_forget_claim(cake__routing_t *route, uint16_t shard);
+/* Ends the route's claims. With keeps_waiting, the parts that await an overdue lock keep theirs. */
+void cake__route_drop_claims(cake__routing_t *route, bool keeps_waiting);
+/* Puts the pop of a woken client into the line of its slot, and ignores other routes. Returns whether an earlier client
+ * is in that line. cake__route_wait then delays the route until its turn. */
+bool cake__route_join_line(cake__routing_t *route);
+void cake__route_leave_line(cake__routing_t *route);
+/* Delays the next step until so many wakeups have arrived. If the number is 0, the route polls, and with is_urgent its
+ * first two retries have no delay. Returns false if the route has to give up. */
+bool cake__route_wait(cake__routing_t *route, unsigned wakeups, bool is_urgent);
+/* Handles the route's timer. Returns false if the route continues to wait. */
+bool cake__route_end_wait(cake__routing_t *route);
+/* Counts a wakeup for the route with this ticket, if that route still exists. */
+void cake__routes_wake(cake__consistent_t *consistent, uint64_t ticket);
+
+static inline bool cake__part_is_queued(const cake__route_part_t *part)
+{
+    return (part->wait_notes & (CAKE__IS_QUEUED | CAKE__IS_OVERDUE)) != 0;
+}
 
 /* pipeline_units.c. Returns false if the first two units of the item do not form a pipeline. If the first unit is a
  * transaction, the route's item then becomes that transaction. */
@@ -258,10 +278,8 @@ void cake__bundle_grow(cake__routing_t *bundle);
 /* coordinator.c */
 void cake__coordinator_start(cake__routing_t *route);
 
-/* hosted.c. The first function starts an attempt whose only part is the decider. */
+/* hosted.c. Starts an attempt whose only part is the decider. */
 void cake__hosted_start(cake__routing_t *route);
-/* Ends the route's reservations. The current parts can be skipped if their last envelopes end theirs. */
-void cake__hosted_release(cake__routing_t *route, bool skips_parts);
 
 extern const cake__splitter_t cake__commands_splitter, cake__transfer_splitter, cake__database_splitter,
     cake__broadcast_splitter, cake__lock_splitter, cake__request_splitter;

@@ -281,7 +281,7 @@ void cake__transfer_stream(cake__routing_t *route)
     }
     CAKE_ASSERT(!source->may_hold_locks);
     (void)parse_transfer(route, &transfer);
-    (void)cake__route_queue(route, 0);
+    cake__route_drop_claims(route, false);
     route->stream = (cake__value_stream_t){.id = route->id & UINT32_MAX,
                                            .checksum = source->verdict.checksum,
                                            .key_hash = cake__key_hash(route->item.db, transfer.source),

@@ -2,8 +2,6 @@
 
 #include "store/frontend.h"
 
-#define CALL_MS 1000u
-
 /* Another seed belongs to another cluster, which one of the two nodes has just left. */
 static void learn_announcement(cake__consistent_t *consistent, cake_slice_t announcement)
 {
@@ -19,14 +17,6 @@ void cake__announce_serve(cake_rpc_call_t *call, cake__consistent_t *consistent)
     (void)cake_rpc_reply(call, NULL, 0);
 }
 
-static void on_announced(cake_reply_t *reply, void *arg)
-{
-    cake__consistent_t *consistent = arg;
-    cake_reply_free(reply);
-    consistent->context->calls--;
-    cake__resp_context_check_closed(consistent->context);
-}
-
 void cake__announce_move(cake__consistent_t *consistent, const cake__mover_t *mover)
 {
     cake__buf_t bytes = {.alloc = consistent->alloc};
@@ -36,10 +26,8 @@ void cake__announce_move(cake__consistent_t *consistent, const cake__mover_t *mo
     if (bytes.err == 0)
         learn_announcement(consistent, body);
     for (cake__peer_view_t view = {0}; bytes.err == 0 && cake__store_next_peer(consistent->store, &view);) {
-        consistent->context->calls +=
-            view.is_up && cake__node_understands(consistent->store->node, view.node_id, CAKE__FEATURE_SHARDS) &&
-            cake__store_call_path(consistent->store, view.node_id, "/" CAKE__RESP_SERVICE "/moved", &body, 1, CALL_MS,
-                                  on_announced, consistent, NULL) == 0;
+        if (view.is_up && cake__node_understands(consistent->store->node, view.node_id, CAKE__FEATURE_SHARDS))
+            cake__consistent_notify(consistent, view.node_id, "/" CAKE__RESP_SERVICE "/moved", body);
     }
     cake__buf_free(&bytes);
 }

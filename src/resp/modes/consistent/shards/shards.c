@@ -362,6 +362,22 @@ int cake__shard_call(cake__shard_t *shard, const cake__envelope_t *envelope, cak
     return cake__shard_send(shard, envelope, NULL, fn, NULL, arg);
 }
 
+#define NOTIFICATION_MS 1000u
+
+static void on_notified(cake_reply_t *reply, void *arg)
+{
+    cake__consistent_t *consistent = arg;
+    cake_reply_free(reply);
+    consistent->context->calls--;
+    cake__resp_context_check_closed(consistent->context);
+}
+
+void cake__consistent_notify(cake__consistent_t *consistent, uint16_t node_id, const char *path, cake_slice_t body)
+{
+    consistent->context->calls += cake__store_call_path(consistent->store, node_id, path, &body, 1, NOTIFICATION_MS,
+                                                        on_notified, consistent, NULL) == 0;
+}
+
 /* ---- Following the plan ------------------------------------------------------------------------------------------ */
 
 /* A restarted node finds its shards by their names, even if the home group is down or has been lost. */
@@ -501,6 +517,7 @@ int cake__shards_init(cake__consistent_t *consistent, uint32_t option_dbs, const
     cake__sharding_t *sharding = &consistent->sharding;
     sharding->option_dbs = option_dbs;
     sharding->callbacks = callbacks;
+    sharding->last_ticket = cake__draw_u64(consistent->store->env) / 2;
     sharding->polled.alloc = sharding->plan.alloc = sharding->maps.alloc = consistent->alloc;
     sharding->sampler.report.alloc = consistent->alloc;
     cake__list_init(&sharding->shards);

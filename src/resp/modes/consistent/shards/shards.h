@@ -171,10 +171,12 @@ typedef struct cake__sharding {
     struct cake__owners *owners;
     cake__list_t shards; /* The home group comes first. */
     cake__map_t by_number;
-    cake__list_t released; /* These shards wait until no worker and no callback uses them. */
-    cake__list_t routes;
-    uint64_t latest_ms; /* This node has handed out or received this time. */
-    uint64_t crossings; /* These three counters cover the answered routes that have used several shards. */
+    cake__list_t released;     /* These shards wait until no worker and no callback uses them. */
+    cake__list_t routes;       /* The oldest route comes first, and has the lowest ticket. */
+    uint64_t last_ticket;      /* The tickets of each process start at a random number, which makes them unique. */
+    cake_timer_t wakeup_timer; /* The timer runs while wakeups are due (routing/wakeups.h). */
+    uint64_t latest_ms;        /* This node has handed out or received this time. */
+    uint64_t crossings;        /* These three counters cover the answered routes that have used several shards. */
     uint64_t crossing_rounds;
     uint64_t crossing_retries;
 
@@ -340,6 +342,8 @@ uint64_t cake__shards_time_ms(cake__consistent_t *consistent);
 /* Works like cake__shard_call for an envelope with an item, which is dropped if is_abandoned says so. */
 int cake__shard_send(cake__shard_t *shard, const cake__envelope_t *envelope, const cake__item_t *item,
                      cake__verdict_fn fn, cake__group_abandoned_fn is_abandoned, void *arg);
+/* Calls a method of another node, and ignores the reply and any error. */
+void cake__consistent_notify(cake__consistent_t *consistent, uint16_t node_id, const char *path, cake_slice_t body);
 
 /* catalog_sync.c */
 /* Copies the catalog to one shard, or for CAKE__HOME to all shards that have a leader. If the function returns 0, it
