@@ -6,8 +6,8 @@
 #include "resp/modes/consistent/routing/route_parts.h"
 #include "store/frontend.h"
 
-/* The key `hot` is on the shard of node 2, and is locked. The key `cold` is on the shard of node 3, and `own` on that of
- * node 1. */
+/* The key `hot` is on the shard of node 2, and is locked. The key `cold` is on the shard of node 3, and `own` on that
+ * of node 1. */
 typedef struct {
     site_t site;
     test_key_t own, hot, cold;
@@ -178,21 +178,30 @@ static void a_request_survives_a_lost_wakeup(void **state)
     close_fixture(&fixture);
 }
 
-static void the_claim_of_a_failed_node_expires(void **state)
+/* Returns for how long the claim of a transaction that never retries delays a younger transaction. */
+static uint64_t abandon_claim(unsigned flags)
 {
     fixture_t fixture;
     char command[64];
     open_fixture(&fixture);
     (void)snprintf(command, sizeof command, "DEL %s\r\n", fixture.hot.text);
-    const cake__envelope_t envelope = {CAKE__VERB_PREPARE, CAKE__KNOWS_HOSTS, .id = 9, .route = 1, .patience_ms = 900};
+    const cake__envelope_t envelope = {CAKE__VERB_PREPARE, CAKE__KNOWS_HOSTS | flags, .id = 9, .route = 1,
+                                       .patience_ms = 900};
     const cake__shard_verdict_t verdict =
         call_shard(&fixture.site, shard_led_by(&fixture.site, 2, 1), envelope, command);
     assert_true(verdict.refusal == CAKE__REFUSED_LOCKED && verdict.notes == CAKE__IS_QUEUED);
     (void)end_lock(&fixture.site, 2, CAKE__VERB_ABORT);
     test_pipeline_t *pipeline = start_transaction(&fixture, 1, 'a');
-    assert_in_range(finish_pipeline(&fixture.site, pipeline), 600, 1500);
+    const uint64_t delay_ms = finish_pipeline(&fixture.site, pipeline);
     assert_replies(&fixture.site, pipeline, "*3:1:1:1;");
     close_fixture(&fixture);
+    return delay_ms;
+}
+
+static void the_claim_of_a_failed_node_expires(void **state)
+{
+    assert_in_range(abandon_claim(CAKE__AWAITS_WAKEUP), 600, 1500);
+    assert_in_range(abandon_claim(0), 1, 500);
 }
 
 static void a_request_that_times_out_ends_its_claims(void **state)
@@ -206,15 +215,19 @@ static void a_request_that_times_out_ends_its_claims(void **state)
     close_fixture(&fixture);
 }
 
-/* The decider of the lock does not exist, so its shard never learns the outcome. */
-static void a_request_frees_its_other_keys_while_it_awaits_an_overdue_lock(void **state)
+/* The decider of the lock does not exist, so its shard never learns the outcome. A write waits for that lock. */
+static void await_overdue_lock(const char *name)
 {
     fixture_t fixture;
     char command[64];
     open_unlocked(&fixture);
-    (void)snprintf(command, sizeof command, "SET %s locked\r\n", fixture.hot.text);
+    (void)snprintf(command, sizeof command, "%s %s 0\r\n", name, fixture.hot.text);
     const cake__envelope_t lock = {CAKE__VERB_PREPARE, .id = LOCK_ID, .peer = 999, .patience_ms = 500};
     (void)call_shard(&fixture.site, shard_led_by(&fixture.site, 2, 1), lock, command);
+    test_pipeline_t *write = new_pipeline(&fixture.site);
+    queue_command(write, "SET %s \"\"", fixture.hot.text);
+    start_pipeline(write);
+    wait_ms(&fixture.site.test, 2 * ROUND_TRIP_MS);
     test_pipeline_t *pipeline = start_transaction(&fixture, 1, 'a');
     wait_ms(&fixture.site.test, 1500);
     await_retry(&fixture, pipeline);
@@ -223,12 +236,58 @@ static void a_request_frees_its_other_keys_while_it_awaits_an_overdue_lock(void 
     assert_true(cake__list_is_empty(&claims_on(&fixture, 3)->list));
     assert_false(cake__list_is_empty(&claims_on(&fixture, 2)->list));
     (void)end_lock(&fixture.site, 2, CAKE__VERB_ABORT);
+    assert_replies(&fixture.site, write, "+OK;");
     assert_replies(&fixture.site, pipeline, "*3:1:1:1;");
     close_fixture(&fixture);
 }
 
-/* The transaction waits for `hot`, and has a claim on `cold`. A script that passed that claim would start its rounds, and
- * lose their work to the older transaction. */
+static void a_request_frees_its_other_keys_while_it_awaits_an_overdue_lock(void **state)
+{
+    await_overdue_lock("SET");
+    await_overdue_lock("GETBIT");
+}
+
+/* The shard of `hot` has taken the bucket of `cold` after the first attempt, and refuses the time of that attempt. */
+static void a_transaction_forgets_its_time_when_a_move_gathers_its_keys(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    test_pipeline_t *pipeline = new_pipeline(&fixture.site);
+    queue_command(pipeline, "MSETNX %s 1 %s 1", fixture.cold.text, fixture.hot.text);
+    start_pipeline(pipeline);
+    await_retry(&fixture, pipeline);
+    cake__shard_t *source = shard_led_by(&fixture.site, 3, 3);
+    const cake__bucket_set_t buckets = cake__buckets_of(&source->runner->shard_state.maps, 0, source->number);
+    const cake__envelope_t survey = {CAKE__VERB_SURVEY, .peer = shard_led_by(&fixture.site, 2, 2)->number, .id = 9,
+                                     .dbs = 1, .sets = {&buckets, sizeof buckets}};
+    (void)call_shard(&fixture.site, source, survey, "");
+    while (source->mover.id == 0 || !source->mover.has_ended)
+        wait_ms(&fixture.site.test, 1);
+    (void)end_lock(&fixture.site, 2, CAKE__VERB_ABORT);
+    assert_replies(&fixture.site, pipeline, ":1;");
+    close_fixture(&fixture);
+}
+
+/* The script finds its undeclared key locked, and then runs again as a child of the pipeline. */
+static void a_script_does_not_wait_for_the_claim_of_its_pipeline(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    test_pipeline_t *pipeline = new_pipeline(&fixture.site);
+    queue_command(pipeline, "EVAL \"redis.call('INCR',ARGV[1]) return redis.call('INCR',ARGV[2])\" 1 %s %s %s",
+                  key_on(&fixture.site, 2, 4).text, fixture.hot.text, fixture.cold.text);
+    queue_command(pipeline, "EXISTS %s", key_on(&fixture.site, 2, 4).text);
+    start_pipeline(pipeline);
+    await_retry(&fixture, pipeline);
+    wait_ms(&fixture.site.test, CAKE__CLAIM_MS / 2 + ROUND_TRIP_MS);
+    assert_null(cake__claims_find(claims_on(&fixture, 2), pipeline->route->ticket));
+    (void)end_lock(&fixture.site, 2, CAKE__VERB_ABORT);
+    assert_replies(&fixture.site, pipeline, ":1;:0;");
+    close_fixture(&fixture);
+}
+
+/* The transaction waits for `hot`, and has a claim on `cold`. A script that passed that claim would start its rounds,
+ * and lose their work to the older transaction. */
 static void a_script_starts_no_rounds_on_a_claimed_key(void **state)
 {
     fixture_t fixture;
@@ -260,6 +319,32 @@ static void a_node_polls_until_all_nodes_send_wakeups(void **state)
     close_fixture(&fixture);
 }
 
+/* A node that cannot use hosts gets no notes, so each leader looks like one without claims. */
+static void a_transaction_keeps_its_lower_locks_if_leaders_have_no_claims(void **state)
+{
+    fixture_t fixture;
+    open_unlocked(&fixture);
+    int highest = 1;
+    for (int id = 2; id <= NODES; id++) {
+        const uint16_t number = shard_led_by(&fixture.site, id, id)->number;
+        highest = number > shard_led_by(&fixture.site, highest, highest)->number ? id : highest;
+    }
+    (void)lock_key(&fixture.site, highest, (test_key_t[]){fixture.own, fixture.hot, fixture.cold}[highest - 1]);
+    server_on(&fixture.site, 1)->store->node->version.features &= ~(UINT64_C(1) << CAKE__FEATURE_CROSS_SHARD);
+    test_pipeline_t *pipeline = start_transaction(&fixture, 1, 'a');
+    wait_ms(&fixture.site.test, 10 * ROUND_TRIP_MS);
+    for (unsigned ms = 0; ms < 5 * ROUND_TRIP_MS; ms++) {
+        int locked = 0;
+        for (int id = 1; id <= NODES; id++)
+            locked += !cake__list_is_empty(&shard_led_by(&fixture.site, id, id)->runner->shard_state.prepared);
+        assert_in_range(locked, 2, NODES);
+        wait_ms(&fixture.site.test, 1);
+    }
+    (void)end_lock(&fixture.site, highest, CAKE__VERB_ABORT);
+    assert_replies(&fixture.site, pipeline, "*3:1:1:1;");
+    close_fixture(&fixture);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -271,8 +356,11 @@ int main(void)
         cmocka_unit_test(the_claim_of_a_failed_node_expires),
         cmocka_unit_test(a_request_that_times_out_ends_its_claims),
         cmocka_unit_test(a_request_frees_its_other_keys_while_it_awaits_an_overdue_lock),
+        cmocka_unit_test(a_transaction_forgets_its_time_when_a_move_gathers_its_keys),
+        cmocka_unit_test(a_script_does_not_wait_for_the_claim_of_its_pipeline),
         cmocka_unit_test(a_script_starts_no_rounds_on_a_claimed_key),
         cmocka_unit_test(a_node_polls_until_all_nodes_send_wakeups),
+        cmocka_unit_test(a_transaction_keeps_its_lower_locks_if_leaders_have_no_claims),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -14,7 +14,7 @@
 #define CAKE__LOCK_PATIENCE_MS 1000u
 /* A lock lasts a millisecond longer for each such amount of data, which has to travel before the decision. */
 #define CAKE__LOCKED_BYTES_PER_MS 4096u
-/* A claim (leader/claims.h) lasts at least this long after the latest attempt of its route. */
+/* A route that awaits a wakeup keeps its claim (leader/claims.h) at least this long after its latest attempt. */
 #define CAKE__CLAIM_MS 500u
 
 /* Each comment names the members of the envelope that the verb uses, and after the arrow those of the verdict. */

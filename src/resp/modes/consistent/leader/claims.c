@@ -5,8 +5,8 @@
 #define CLAIMS_MAX 4096u
 #define KEYS_MAX   (1u << 18)
 
-/* The claims of one key form a ring in the order of their age. The map has the oldest one, and the youngest one precedes
- * it in the ring. */
+/* The claims of one key form a ring in the order of their age. The map has the oldest one, and the youngest one
+ * precedes it in the ring. */
 typedef struct cake__claimed_key {
     cake__list_t link;
     const cake__claim_t *claim;
@@ -138,14 +138,18 @@ cake__claim_t *cake__claims_open(cake__claims_t *claims, const cake__claimant_t 
     return claim;
 }
 
-/* Returns the youngest entry of the ring that is not younger than the claim, or NULL. */
+/* Returns the youngest entry of the ring that is not younger than the claim, or NULL. The search also visits the claim's
+ * own keys, so that a renewal does not walk the whole ring of a contended key. */
 static claimed_key_t *find_place(claimed_key_t *oldest, const cake__claim_t *claim)
 {
     if (oldest == NULL || !is_older(oldest->claim, &claim->holder))
         return oldest != NULL && oldest->claim == claim ? oldest : NULL;
     claimed_key_t *place = key_of(oldest->link.prev);
-    while (is_older(claim, &place->claim->holder))
-        place = key_of(place->link.prev);
+    for (claimed_key_t *own = claim->keys; is_older(claim, &place->claim->holder); place = key_of(place->link.prev)) {
+        if (own != NULL && own->hash == oldest->hash && own->pins == oldest->pins)
+            return own;
+        own = own != NULL ? own->next : NULL;
+    }
     return place;
 }
 

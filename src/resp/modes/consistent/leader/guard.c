@@ -1,8 +1,8 @@
 /* guard.c checks every key that a command looks up, so scripts and the C API need no checks of their own.
  *
  * A key that belongs to another shard, or is locked, *refuses* the envelope. The unit is rolled back, and the client's
- * node sends the command to the owner, or again when the key is free (waiting.c). A command never waits here, because it
- * would block the request that unlocks its key. */
+ * node sends the command to the owner, or again when the key is free (waiting.c). A command never waits here, because
+ * it would block the request that unlocks its key. */
 #include "resp/commands/slots.h"
 #include "resp/modes/consistent/leader/runner.h"
 #include "resp/protocol/reply_reader.h"
@@ -516,7 +516,8 @@ void cake__guard_begin_unit(cake__runner_t *runner)
     invocation->is_open = invocation->may_write = true;
     invocation->script.data = NULL;
     if (invocation->has_calls || (invocation->envelope.flags & CAKE__HOSTS) != 0)
-        runner->direct.random_state = cake__mix64(invocation->envelope.route + runner->shard_state.number) | 1;
+        runner->direct.random_state =
+            cake__mix64(cake__mix64(invocation->envelope.route) + runner->shard_state.number) | 1;
     if ((invocation->envelope.flags & CAKE__HOSTS) != 0)
         cake__host_begin_unit(runner);
     invocation->has_crossed = invocation->has_read_time = runner->direct.has_shared_cursors = false;

@@ -5,8 +5,9 @@
  * therefore form. */
 #include "resp/modes/consistent/leader/runner.h"
 
-#define LEASE_MIN_MS 50u /* A sender that names no lease retries more often than this. */
-#define LEASE_MAX_MS 4000u
+#define LEASE_MIN_MS   50u  /* A sender that polls retries more often than this. */
+#define LEASE_SWAPS_MS 150u /* The planner repeats missed swaps more often than this. */
+#define LEASE_MAX_MS   4000u
 
 /* These special hashes stand for all keys of the shard, and for the keys of the move that is waiting for its seal. */
 #define WHOLE_SHARD    UINT64_MAX
@@ -106,12 +107,16 @@ static cake__claim_t *open_claim(cake__runner_t *runner, const cake__claimant_t 
                              cake__deadline_ns(runner->context.store->env, lease_ms));
 }
 
-/* Claims the keys, and the whole shard if locks_all is true. Returns NULL if the claimant cannot have a claim. */
+/* Claims the keys, and the whole shard if locks_all is true. Returns NULL if the claimant cannot have a claim. A sender
+ * that only polls may never end its claim, so that claim gets the shortest lease. */
 static cake__claim_t *claim_keys(cake__runner_t *runner, const cake__claimant_t *claimant, cake_slice_t keys, bool pins,
                                  bool locks_all)
 {
     cake__claims_t *claims = &runner->shard_state.claims;
-    cake__claim_t *claim = open_claim(runner, claimant, runner->shard_state.invocation.envelope.patience_ms);
+    const cake__envelope_t *envelope = &runner->shard_state.invocation.envelope;
+    const bool names_lease = envelope->verb == CAKE__VERB_ABORT ||
+                             (envelope->flags & (CAKE__AWAITS_WAKEUP | CAKE__RESERVES | CAKE__HOSTS)) != 0;
+    cake__claim_t *claim = open_claim(runner, claimant, names_lease ? envelope->patience_ms : 0);
     if (claim != NULL && locks_all)
         cake__claims_add_key(claims, claim, WHOLE_SHARD, false);
     cake__reader_t reader = cake__reader(keys.data, keys.len);
@@ -127,8 +132,9 @@ void cake__waiting_enqueue(cake__runner_t *runner)
     cake__shard_state_t *shard_state = &runner->shard_state;
     cake__invocation_t *invocation = &shard_state->invocation;
     const unsigned flags = invocation->envelope.flags;
-    cake__wait_need_t need = invocation->need;
-    const bool is_overdue = find_lock(shard_state, &need) == OVERDUE_LOCK;
+    cake__wait_need_t need = invocation->need, any_lock = need;
+    any_lock.weakest = CAKE__KEY_IS_SHARED; /* The request may wait behind a write that waits for a shared lock. */
+    const bool is_overdue = find_lock(shard_state, &any_lock) == OVERDUE_LOCK;
     const bool pins = (flags & CAKE__RESERVES) != 0 && !is_overdue;
     if (is_overdue)
         cake__claims_end(&shard_state->claims, invocation->claimant.ticket);
@@ -149,8 +155,8 @@ void cake__waiting_enqueue(cake__runner_t *runner)
     claim->node_id = runner->node_id;
 }
 
-/* A host that has not asked for pins has run like a single write, and only now turns out to need further rounds. Returns
- * whether its report has become a refusal, because an older request waits for one of its keys. */
+/* A host that has not asked for pins has run like a single write, and only now turns out to need further rounds.
+ * Returns whether its report has become a refusal, because an older request waits for one of its keys. */
 static bool yields_instead_of_report(cake__runner_t *runner)
 {
     cake__invocation_t *invocation = &runner->shard_state.invocation;
@@ -196,9 +202,10 @@ void cake__waiting_keep_claims(cake__runner_t *runner, const cake__prepared_t *p
 void cake__waiting_hold_back(cake__runner_t *runner, uint64_t ticket, cake__lock_kind_t kind)
 {
     cake__shard_state_t *shard_state = &runner->shard_state;
+    const uint64_t lease_ms = kind == CAKE__LOCKS_SHARD ? LEASE_SWAPS_MS : LEASE_MIN_MS;
     cake__claim_t *claim = rate_all_locks(shard_state) == OVERDUE_LOCK
                                ? NULL
-                               : open_claim(runner, &(cake__claimant_t){ticket, runner->wall_ms}, LEASE_MIN_MS);
+                               : open_claim(runner, &(cake__claimant_t){ticket, runner->wall_ms}, lease_ms);
     if (claim != NULL)
         cake__claims_add_key(&shard_state->claims, claim, kind == CAKE__LOCKS_SHARD ? WHOLE_SHARD : MOVING_BUCKETS,
                              false);

@@ -6,7 +6,8 @@
  * finish its transactions if it fails (resolver.c).
  *
  * A transaction never waits while it holds locks, so no deadlock can form. After a refusal, its locks become claims
- * (leader/claims.h), which keep younger transactions from taking its keys. */
+ * (leader/claims.h), which keep younger transactions from taking its keys. Only leaders of version 0.5.0 need another
+ * rule (may_wait_with_locks). */
 #include <limits.h>
 
 #include "group/group.h"
@@ -100,7 +101,11 @@ static bool keeps_claims(const cake__routing_t *route, const cake__route_part_t 
         if ((part->wait_notes & CAKE__IS_OVERDUE) != 0)
             return false;
     }
-    return obstacle->wait_notes != 0;
+    if (route->gets_wakeups || route->isolation != CAKE__HOSTED || obstacle->refusal != CAKE__REFUSED_LOCKED)
+        return obstacle->wait_notes != 0;
+    /* A leader of version 0.5.0 does not say whether its lock is overdue. */
+    return cake__now_ns(route->consistent->store->env) - route->start_ns < CAKE__LOCK_PATIENCE_MS * CAKE_NS_PER_MS ||
+           obstacle->wait_notes != 0;
 }
 
 /* Returns how many wakeups the route has to await, or 0 if it has to poll. A transaction needs all its shards at the
@@ -444,7 +449,7 @@ static void collect_votes(cake__routing_t *route)
     route->step = end_voting;
     CAKE__PARTS_FOR_EACH(part, route)
     {
-        if (part == route->decider || part->stage != CAKE__PART_DUE)
+        if (part == route->decider || part->stage != CAKE__PART_DUE || (has_sent && route->is_ordered))
             continue;
         cake__coordinator_vote(part, CAKE__VERB_PREPARE, cake__slice(NULL, 0));
         has_sent = true;
@@ -486,11 +491,25 @@ static void note_contention(const cake__routing_t *route, const cake__route_part
     sharding->contended_until_ns = cake__deadline_ns(route->consistent->store->env, CONTENDED_MS);
 }
 
+/* A leader of version 0.5.0 turns no lock into a claim, so a transaction that released its locks would need all its
+ * shards to be free at once. The transaction keeps its locks instead, if the order of the shards rules out a deadlock. */
+static bool may_wait_with_locks(const cake__routing_t *route, const cake__route_part_t *obstacle)
+{
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        if (part->wait_notes != 0 || (part->may_hold_locks && part->shard > obstacle->shard))
+            return false;
+    }
+    return route->is_ordered && obstacle->refusal == CAKE__REFUSED_LOCKED && !has_old_time(route);
+}
+
 static void end_voting(cake__routing_t *route)
 {
     const cake__route_part_t *obstacle = cake__coordinator_review(route);
     if (route->is_bundle && route->waits == 0 && obstacle != NULL && obstacle->refusal == CAKE__REFUSED_LOCKED)
         note_contention(route, obstacle);
+    route->is_ordered |= !route->gets_wakeups && !route->is_bundle && route->woken_slot == 0 && obstacle != NULL &&
+                         obstacle->refusal == CAKE__REFUSED_LOCKED && obstacle->wait_notes == 0;
     if (obstacle == NULL && route->decider != NULL && route->decider->stage == CAKE__PART_ACCEPTED) {
         cake__coordinator_commit(route);
     } else if (obstacle == NULL) {
@@ -503,6 +522,10 @@ static void end_voting(cake__routing_t *route)
         cake__coordinator_abort(route);
         merge_results(route, obstacle);
         answer_now(route);
+    } else if (may_wait_with_locks(route, obstacle)) {
+        route->step = collect_votes;
+        if (!cake__route_wait(route, 0, false))
+            cake__coordinator_fail(route, obstacle, CAKE_ENOTENOUGHNODES);
     } else {
         route->avoids_spare |= obstacle == &route->spare;
         cake__coordinator_retry(route, obstacle);
@@ -556,6 +579,8 @@ static cake__route_part_t *choose_decider(cake__routing_t *route)
             cake__now_ns(consistent->store->env) < consistent->sharding.contended_until_ns)
             return part;
     }
+    if (route->is_ordered)
+        return highest;
     for (size_t i = route->count; i-- > 0;) {
         if (may_decide_here(cake__shards_find(consistent, route->parts[i]->shard)))
             return route->parts[i];
@@ -679,8 +704,10 @@ static void read_clock(cake__routing_t *route)
         return;
     route->is_timed = route->knows_hosts && route->count > 1 && route->splitter != &cake__lock_splitter &&
                       (route->isolation == CAKE__READS || route->isolation == CAKE__WRITES);
-    if (!route->is_timed)
+    if (!route->is_timed) {
+        route->clock_ms = 0; /* A move may have gathered the keys of an earlier attempt on one shard. */
         return;
+    }
     if (!cake__route_keeps_time(route))
         route->clock_ms = cake__shards_time_ms(route->consistent);
     route->attempt_ns = cake__now_ns(route->consistent->store->env);

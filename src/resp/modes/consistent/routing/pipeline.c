@@ -296,6 +296,8 @@ void cake__pipeline_step(cake__routing_t *route)
         return;
     }
     route->step = end_round;
+    if (first->path != CAKE__PATH_PART) /* The child is younger, and would wait for the claims of its parent. */
+        cake__route_drop_claims(route, false);
     CAKE__PARTS_FOR_EACH(part, route)
     {
         if (part->count > 0)

@@ -170,6 +170,7 @@ struct cake__routing {
     const cake__splitter_t *splitter;
     cake__route_isolation_t isolation;
     bool is_whole;     /* The only part has the unchanged item, so its result needs no merging. */
+    bool is_ordered;   /* The route has met a lock of version 0.5.0, and prepares its shards one after another. */
     bool avoids_spare; /* A decider without keys has refused the route. */
     bool needs_home;   /* The home group has to be the decider or the host. */
     bool changes_catalog;
@@ -255,8 +256,8 @@ void cake__route_leave_line(cake__routing_t *route);
 bool cake__route_wait(cake__routing_t *route, unsigned wakeups, bool is_urgent);
 /* Handles the route's timer. Returns false if the route continues to wait. */
 bool cake__route_end_wait(cake__routing_t *route);
-/* Counts a wakeup for the route with this ticket, if that route still exists. */
-void cake__routes_wake(cake__consistent_t *consistent, uint64_t ticket);
+/* Counts a wakeup for each of the tickets (u64) whose route still exists. */
+void cake__routes_wake(cake__consistent_t *consistent, cake_slice_t tickets);
 
 static inline bool cake__part_is_queued(const cake__route_part_t *part)
 {

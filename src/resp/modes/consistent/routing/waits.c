@@ -1,7 +1,7 @@
 /* waits.c delays the next attempt of a route, and keeps track of the route's claims (leader/claims.h).
  *
- * A route that is in the queue of a shard waits for a wakeup (wakeups.h). Other obstacles have no queue, such as a missing
- * leader or a leader of version 0.5.0, so the route polls them. */
+ * A route that is in the queue of a shard waits for a wakeup (wakeups.h). Other obstacles have no queue, such as a
+ * missing leader or a leader of version 0.5.0, so the route polls them. */
 #include "group/group.h"
 #include "resp/modes/consistent/routing/route_parts.h"
 #include "store/frontend.h"
@@ -111,7 +111,7 @@ static uint64_t draw_poll_ms(const cake__routing_t *route, uint64_t waited_ms)
     return 1 + cake__draw_u64(env) % cake__min_u64(2 + polled_ms / POLL_SHARE, POLL_MAX_MS);
 }
 
-/* An attempt renews the route's claims, so the route waits for at most half of their lease. */
+/* An attempt renews the claims on the shards that it reaches, so the route waits for at most half of their lease. */
 bool cake__route_wait(cake__routing_t *route, unsigned wakeups, bool is_urgent)
 {
     cake_env_t *env = route->consistent->store->env;
@@ -132,7 +132,7 @@ bool cake__route_wait(cake__routing_t *route, unsigned wakeups, bool is_urgent)
     return true;
 }
 
-/* A woken client passes an earlier one only if that one is stuck, for example on a shard that the others do not need. */
+/* A woken client passes only an earlier client that is stuck, for example on a shard that no other client needs. */
 bool cake__route_end_wait(cake__routing_t *route)
 {
     route->wakeups = route->awaited_wakeups = 0;
@@ -141,16 +141,22 @@ bool cake__route_end_wait(cake__routing_t *route)
            !cake__route_wait(route, 0, false);
 }
 
-/* A wakeup can overtake the refusal, which waits for a commit. The waiting routes are among the oldest. */
-void cake__routes_wake(cake__consistent_t *consistent, uint64_t ticket)
+/* A wakeup can overtake the refusal, which waits for a commit. The routes are sorted by ticket, and a leader lists the
+ * tickets by age, so each search continues where the previous search has ended. */
+void cake__routes_wake(cake__consistent_t *consistent, cake_slice_t tickets)
 {
-    CAKE_LIST_FOR_EACH(link, &consistent->sharding.routes)
-    {
-        cake__routing_t *route = CAKE_CONTAINER_OF(link, cake__routing_t, link);
-        if (route->ticket < ticket)
-            continue;
+    cake__list_t *routes = &consistent->sharding.routes;
+    if (cake__list_is_empty(routes))
+        return;
+    cake__routing_t *route = CAKE_CONTAINER_OF(routes->next, cake__routing_t, link);
+    for (cake__reader_t reader = cake__reader(tickets.data, tickets.len);
+         cake__reader_left(&reader) >= sizeof(uint64_t);) {
+        const uint64_t ticket = cake__get_u64(&reader);
+        while (route->ticket > ticket && route->link.prev != routes)
+            route = CAKE_CONTAINER_OF(route->link.prev, cake__routing_t, link);
+        while (route->ticket < ticket && route->link.next != routes)
+            route = CAKE_CONTAINER_OF(route->link.next, cake__routing_t, link);
         if (route->ticket == ticket && ++route->wakeups == route->awaited_wakeups && route->timer.is_armed)
             cake__timer_arm_ms(consistent->store->env, &route->timer, 0);
-        return;
     }
 }

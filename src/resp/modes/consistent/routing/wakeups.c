@@ -12,17 +12,10 @@ typedef struct {
     cake__buf_t tickets[BATCH_NODES];
 } batches_t;
 
-static void wake_routes(cake__consistent_t *consistent, cake_slice_t tickets)
-{
-    for (cake__reader_t reader = cake__reader(tickets.data, tickets.len);
-         cake__reader_left(&reader) >= sizeof(uint64_t);)
-        cake__routes_wake(consistent, cake__get_u64(&reader));
-}
-
 void cake__wakeups_serve(cake_rpc_call_t *call, cake__consistent_t *consistent)
 {
     if (cake__consistent_is_open(consistent))
-        wake_routes(consistent, cake_rpc_body(call));
+        cake__routes_wake(consistent, cake_rpc_body(call));
     (void)cake_rpc_reply(call, NULL, 0);
 }
 
@@ -32,7 +25,7 @@ static void send_batches(batches_t *batches)
     for (size_t i = 0; i < batches->count; i++) {
         const cake_slice_t body = cake__buf_slice(&batches->tickets[i]);
         if (batches->node_ids[i] == consistent->store->node->id)
-            wake_routes(consistent, body);
+            cake__routes_wake(consistent, body);
         else
             cake__consistent_notify(consistent, batches->node_ids[i], "/" CAKE__RESP_SERVICE "/wake", body);
         cake__buf_free(&batches->tickets[i]);
