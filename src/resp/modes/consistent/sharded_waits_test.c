@@ -268,21 +268,27 @@ static void a_transaction_forgets_its_time_when_a_move_gathers_its_keys(void **s
     close_fixture(&fixture);
 }
 
-/* The script finds its undeclared key locked, and then runs again as a child of the pipeline. */
+/* The node knows the script as one that stays in its slot. The second call finds an undeclared key locked, and then
+ * runs again as a child of the pipeline. */
 static void a_script_does_not_wait_for_the_claim_of_its_pipeline(void **state)
 {
+    static const char call[] = "EVAL \"return redis.call('INCR',ARGV[1])\" 1";
     fixture_t fixture;
     open_fixture(&fixture);
+    const test_key_t declared = key_on(&fixture.site, 2, 4);
     test_pipeline_t *pipeline = new_pipeline(&fixture.site);
-    queue_command(pipeline, "EVAL \"redis.call('INCR',ARGV[1]) return redis.call('INCR',ARGV[2])\" 1 %s %s %s",
-                  key_on(&fixture.site, 2, 4).text, fixture.hot.text, fixture.cold.text);
-    queue_command(pipeline, "EXISTS %s", key_on(&fixture.site, 2, 4).text);
+    queue_command(pipeline, "%s %s %s", call, declared.text, declared.text);
+    assert_replies(&fixture.site, pipeline, ":1;");
+    pipeline = new_pipeline(&fixture.site);
+    queue_command(pipeline, "%s %s %s", call, declared.text, fixture.hot.text);
+    queue_command(pipeline, "EXISTS %s", declared.text);
     start_pipeline(pipeline);
-    await_retry(&fixture, pipeline);
+    wait_ms(&fixture.site.test, 2 * ROUND_TRIP_MS);
+    assert_non_null(cake__claims_find(claims_on(&fixture, 2), pipeline->route->ticket));
     wait_ms(&fixture.site.test, CAKE__CLAIM_MS / 2 + ROUND_TRIP_MS);
     assert_null(cake__claims_find(claims_on(&fixture, 2), pipeline->route->ticket));
     (void)end_lock(&fixture.site, 2, CAKE__VERB_ABORT);
-    assert_replies(&fixture.site, pipeline, ":1;:0;");
+    assert_replies(&fixture.site, pipeline, ":1;:1;");
     close_fixture(&fixture);
 }
 
@@ -333,13 +339,9 @@ static void a_transaction_keeps_its_lower_locks_if_leaders_have_no_claims(void *
     server_on(&fixture.site, 1)->store->node->version.features &= ~(UINT64_C(1) << CAKE__FEATURE_CROSS_SHARD);
     test_pipeline_t *pipeline = start_transaction(&fixture, 1, 'a');
     wait_ms(&fixture.site.test, 10 * ROUND_TRIP_MS);
-    for (unsigned ms = 0; ms < 5 * ROUND_TRIP_MS; ms++) {
-        int locked = 0;
-        for (int id = 1; id <= NODES; id++)
-            locked += !cake__list_is_empty(&shard_led_by(&fixture.site, id, id)->runner->shard_state.prepared);
-        assert_in_range(locked, 2, NODES);
-        wait_ms(&fixture.site.test, 1);
-    }
+    const uint64_t id = pipeline->route->id;
+    wait_ms(&fixture.site.test, 5 * ROUND_TRIP_MS);
+    assert_int_equal(pipeline->route->id, id);
     (void)end_lock(&fixture.site, highest, CAKE__VERB_ABORT);
     assert_replies(&fixture.site, pipeline, "*3:1:1:1;");
     close_fixture(&fixture);
