@@ -138,8 +138,8 @@ cake__claim_t *cake__claims_open(cake__claims_t *claims, const cake__claimant_t 
     return claim;
 }
 
-/* Returns the youngest entry of the ring that is not younger than the claim, or NULL. The search also visits the claim's
- * own keys, so that a renewal does not walk the whole ring of a contended key. */
+/* Returns the youngest entry of the ring that is not younger than the claim, or NULL. The search also visits the
+ * claim's own keys, so that a renewal does not walk the whole ring of a contended key. */
 static claimed_key_t *find_place(claimed_key_t *oldest, const cake__claim_t *claim)
 {
     if (oldest == NULL || !is_older(oldest->claim, &claim->holder))
