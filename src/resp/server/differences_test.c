@@ -268,7 +268,8 @@ static void a_write_does_not_invalidate_a_read_that_has_seen_it(void **state)
     env->ops->post(env, &post);
     assert_answer(&pair->watcher, "PING", "+PONG\r\n");
     assert_answer(&pair->writer, "INCR key", ":2\r\n");
-    assert_answer(&pair->watcher, "PING", INVALIDATION "+PONG\r\n");
+    say(&pair->watcher, "PING\r\n"); /* The invalidation may have arrived before the reply to the write. */
+    assert_heard(&pair->watcher, INVALIDATION "+PONG\r\n");
 }
 
 int main(void)

@@ -616,10 +616,12 @@ static void a_long_read_gets_its_full_limits_under_locks(void **state)
     close_fixture(&fixture);
 }
 
-static void a_lock_that_stays_is_not_blamed_on_the_script(void **state)
+/* Without wakeups, the script polls the lock in hundreds of rounds. */
+static void await_lasting_lock(bool has_wakeups)
 {
     fixture_t fixture;
     open_fixture(&fixture);
+    server_on(&fixture.site, 1)->store->node->version.features &= ~((uint64_t)!has_wakeups << CAKE__FEATURE_WAKEUPS);
     lock_key(&fixture, 3, fixture.far, 12000);
     test_pipeline_t *pipeline = new_pipeline(&fixture.site);
     queue_command(pipeline, "PUBLISH news 1");
@@ -627,6 +629,12 @@ static void a_lock_that_stays_is_not_blamed_on_the_script(void **state)
     assert_replies(&fixture.site, pipeline, ":0;failed;");
     wait_ms(&fixture.site.test, 2000);
     close_fixture(&fixture);
+}
+
+static void a_lock_that_stays_is_not_blamed_on_the_script(void **state)
+{
+    await_lasting_lock(true);
+    await_lasting_lock(false);
 }
 
 /* The script needs a round for each link of the chain, and would finish in time if it had not waited for the lock. */

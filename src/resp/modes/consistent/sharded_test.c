@@ -431,8 +431,8 @@ static void lock_briefly(void *site)
     assert_int_equal(cake__shards_lock(&server_on(site, 1)->consistent, 500, abandon_lock, NULL), 0);
 }
 
-/* The shard refuses all pops until the lock expires, and each pop retries after a random delay. */
-static void woken_clients_keep_their_order_while_their_shard_is_locked(void **state)
+/* The shard refuses all pops until the lock expires. Without wakeups, each pop retries after a random delay. */
+static void check_order_of_woken_clients(bool has_wakeups)
 {
     enum { CLIENTS = 5 };
     site_t site;
@@ -441,6 +441,7 @@ static void woken_clients_keep_their_order_while_their_shard_is_locked(void **st
     char reply[32];
     open_three_shards(&site);
     assert_routed(&site, "RPUSH a 0 1 2 3 4", ":5\r\n");
+    server_on(&site, 1)->store->node->version.features &= ~((uint64_t)!has_wakeups << CAKE__FEATURE_WAKEUPS);
     server_on(&site, 1)->store->env->ops->post(server_on(&site, 1)->store->env, &lock);
     for (int i = 0; i < CLIENTS; i++) {
         wait_ms(&site.test, 50);
@@ -452,6 +453,12 @@ static void woken_clients_keep_their_order_while_their_shard_is_locked(void **st
         assert_string_equal(routed[i].pipeline.reply, reply);
     }
     test_close(&site.test);
+}
+
+static void woken_clients_keep_their_order_while_their_shard_is_locked(void **state)
+{
+    check_order_of_woken_clients(true);
+    check_order_of_woken_clients(false);
 }
 
 int main(void)
