@@ -268,7 +268,11 @@ CHANGED_SINCE_0_4_0: list[Change] = [
              f"_progress.Reporter.report{end}", "the test replaces a private function that has moved") for end in ',"'),
 ]
 
-CHANGED_SINCE_0_5_0: list[Change] = [DAMAGED_INDEX, LMDB_RECORDS, NEW_COMMANDS,
+LATE_LOG_LINE = Change("operations/restore_shards_test.py", "assert event in read_log(cluster.nodes[-1]), event",
+                       "wait_for(event, lambda event=event: event in read_log(cluster.nodes[-1]))",
+                       "a thread writes the log, so the reply can overtake a line")
+
+CHANGED_SINCE_0_5_0: list[Change] = [DAMAGED_INDEX, LMDB_RECORDS, NEW_COMMANDS, LATE_LOG_LINE,
                                      announce_redis_port("redis/consistent_server_test.py")]
 
 CHANGES = {"0.1.0": CHANGED_SINCE_0_1_0, "0.2.0": CHANGED_SINCE_0_2_0, "0.3.0": CHANGED_SINCE_0_3_0,
