@@ -120,7 +120,8 @@ def test_random_commands_have_the_results_of_an_unsharded_database(cluster):
 
 def test_scripts_cover_databases_and_fail_as_a_whole(cluster):
     client, plain = open_clients(start_cluster(cluster)[0])
-    assert client("EVAL", "for i = 1, 8000 do redis.call('SET', 'k' .. i, i) end return redis.call('DBSIZE')", 0) == 8000
+    size = client("EVAL", "for i = 1, 8000 do redis.call('SET', 'k' .. i, i) end return redis.call('DBSIZE')", 0)
+    assert size == 8000, size
     scan = """local cursor, count = '0', 0
               repeat local page = redis.call('SCAN', cursor, 'COUNT', 1000) cursor, count = page[1], count + #page[2]
               until cursor == '0' return {count, #redis.call('KEYS', 'k799*'), #redis.call('RANDOMKEY') > 1}"""
