@@ -3,6 +3,7 @@
 #include "resp/server/scene_test.h"
 #include "node/features.h"
 #include "resp/modes/consistent/locks_test.h"
+#include "resp/modes/consistent/routing/route_parts.h"
 #include "store/frontend.h"
 
 /* The first write of a pipeline meets a lock. Returns whether the last write, on another shard, overtakes it. */
@@ -143,6 +144,12 @@ static void pipelines_on_the_same_shards_share_a_bundle(void **state)
             queue_command(pipelines[i], "INCR %s", key_on(&site, id, id == 2 ? 0 : i).text);
         start_pipeline(pipelines[i]);
     }
+    for (bool is_shared = false; !is_shared; ms++) {
+        wait_ms(&site.test, 1);
+        assert_true(ms < COUNT * ROUND_TRIP_MS);
+        for (unsigned i = 0; i < COUNT; i++)
+            is_shared |= !pipelines[i]->is_done && pipelines[i]->route->next_member != NULL;
+    }
     for (unsigned i = 0; i < COUNT; i++) {
         ms += finish_pipeline(&site, pipelines[i]);
         assert_null(strstr(pipelines[i]->replies, "failed"));
@@ -171,6 +178,7 @@ static void a_shared_bundle_gives_each_pipeline_its_own_outcome(void **state)
         assert_in_range(finish_pipeline(&site, pipelines[2]), 0, 500);
         assert_replies(&site, pipelines[2], ":21;:22;:23;");
         assert_int_equal(pipelines[1]->is_done, !has_lock);
+        assert_true(!has_lock || !pipelines[1]->route->shares_bundles);
         (void)end_lock(&site, 2, CAKE__VERB_ABORT);
         assert_replies(&site, pipelines[1], ":11;:12;:13;");
     }
