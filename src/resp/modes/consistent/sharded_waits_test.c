@@ -140,7 +140,7 @@ static void a_waiting_transaction_holds_back_younger_locks_but_no_commands(void 
     close_fixture(&fixture);
 }
 
-/* One round trip for each write would be a convoy, which further writes could keep alive for ever. */
+/* One round trip for each write would be a convoy, which further writes could keep alive forever. */
 static void waiting_writes_continue_together(void **state)
 {
     fixture_t fixture;
