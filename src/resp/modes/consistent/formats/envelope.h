@@ -148,7 +148,7 @@ typedef struct cake__envelope {
         uint64_t source_number; /* The source of a move has sealed the buckets in the effects with this number. */
     };
     uint64_t waited_ms;      /* The route has been waiting for this long. */
-    uint64_t patience_ms;    /* The shard asks the decider about a lock of this age. A claim lasts as long. */
+    uint64_t patience_ms;    /* After this time, a lock's outcome is queried, and a place in the queue expires. */
     uint32_t dbs;            /* `sets` has one cake__bucket_set_t for each database in this mask. */
     uint64_t begun_ms;       /* The route has begun at this Unix time. */
     uint64_t clock_ms;       /* The item runs as of this Unix time, unless it is 0. */

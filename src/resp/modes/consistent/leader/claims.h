@@ -24,7 +24,7 @@ typedef struct cake__claimant {
 
 /* A use of a key yields to these older claims. */
 typedef enum cake__yield {
-    CAKE__YIELDS_TO_NONE, /* A read disturbs no other request. */
+    CAKE__YIELDS_TO_NONE, /* A read does not wait for queued requests, because it changes nothing. */
     CAKE__YIELDS_TO_PINS, /* A write that commits immediately takes no lock, so such writes never form a convoy. */
     CAKE__YIELDS_TO_ALL,  /* The request locks or pins the key. */
 } cake__yield_t;

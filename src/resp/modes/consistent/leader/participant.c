@@ -26,7 +26,8 @@ static void copy_effects(cake__runner_t *runner, cake__effect_writer_t *to)
         cake__effect_write(to, &(cake__effect_t){CAKE__EFFECT_AUTHOR, .version = runner->author});
 }
 
-/* An exclusive lock has one holder, the lock of the shard excludes all others, and no lock passes an older claim. */
+/* Asserts that the transaction may take its locks: no other transaction has an exclusive lock on its keys or the lock
+ * of the whole shard, and no older request is queued for those keys. */
 static void assert_no_conflict(const cake__shard_state_t *shard_state, bool locks_all)
 {
     const cake__invocation_t *invocation = &shard_state->invocation;

@@ -55,7 +55,7 @@ typedef struct cake__prepared {
     cake__list_t link;
     uint64_t id;
     uint64_t since_ns; /* This leader has known of the locks since this time. */
-    uint64_t asked_ns; /* The resolver has last asked the decider at this time, which makes the locks overdue. */
+    uint64_t asked_ns; /* The leader last queried the outcome at this time. Unless it is 0, the locks are overdue. */
     cake__claimant_t claimant; /* Only the leader that has prepared the transaction knows its claimant. */
     cake__lock_kind_t kind;
     uint16_t decider; /* The decider of a move is its target. */
@@ -152,7 +152,7 @@ typedef struct cake__invocation {
     bool may_write;     /* The current command may change its keys. */
     cake__claimant_t claimant;
     cake__wait_need_t need; /* The item has been refused for this need. */
-    cake_slice_t script;    /* The current script has this text, digest or name. SORT has none. */
+    cake_slice_t script;    /* This is the text, digest or name of the running script, if there is one. */
     bool is_unchanged;      /* No key of the unit has changed since envelope.known_version. */
     uint64_t unadmitted;    /* The guard has yet to admit so many commands of the item's transaction. */
     /* A script is confined to this slot of slot_db. With CAKE__NO_SLOT, it may use only unsharded databases. Other

@@ -6,7 +6,7 @@
 #include "resp/modes/consistent/leader/runner.h"
 
 #define LEASE_MIN_MS   50u  /* A sender that polls retries more often than this. */
-#define LEASE_SWAPS_MS 150u /* The planner repeats missed swaps more often than this. */
+#define LEASE_SWAPS_MS 150u /* This lease outlasts the planner's interval for resending a missed SWAPDB. */
 #define LEASE_MAX_MS   4000u
 
 /* These special hashes stand for all keys of the shard, and for the keys of the move that is waiting for its seal. */

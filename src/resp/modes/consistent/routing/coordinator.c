@@ -39,7 +39,8 @@ static bool may_have_committed(const cake__routing_t *route)
     return decider != NULL && (decider->stage != CAKE__PART_DUE || cake__may_have_decided(decider->err));
 }
 
-/* The keys of a part with CAKE__RESERVES already have a claim. */
+/* Aborts the prepared parts. With keeps_claims, the transaction keeps its place in the queue of each shard. A part
+ * with CAKE__RESERVES has had that place since its first request. */
 static void release_locks(cake__routing_t *route, bool keeps_claims)
 {
     CAKE__PARTS_FOR_EACH(part, route)
@@ -625,7 +626,7 @@ static void begin_voting(cake__routing_t *route)
 
 /* ---- Starting ---------------------------------------------------------------------------------------------------- */
 
-/* Clients that block on the same keys may list them in different orders, and still need the same line. */
+/* Clients that block on the same keys must share one FIFO queue, in whichever order they list those keys. */
 static unsigned find_lowest_slot(const cake__command_t *command, const cake__resp_request_t *request)
 {
     unsigned slot = UINT_MAX;

@@ -16,8 +16,8 @@
 #include "store/frontend.h"
 
 #define WASTED_PREPARES  2u   /* After so many prepares that did not match, only a matching run is prepared. */
-#define OPTIMISTIC_READS 2u   /* After so many failed validations, a read pins its keys. */
-#define OPTIMISTIC_PART  8u   /* A read also pins its keys after this fraction of its timeout. */
+#define OPTIMISTIC_READS 2u   /* After this many conflicts, a read makes writers of its keys wait. */
+#define OPTIMISTIC_PART  8u   /* A read also makes them wait after this fraction of its timeout. */
 #define LOCKING_READS    4u   /* After so many failed validations, a read locks its keys. */
 #define PATIENT_ROUNDS   8u   /* In this round, a script moves to the shard that gets most of its commands. */
 #define BUNDLE_ROUNDS    32u  /* A bundle gives up after this many rounds. */
