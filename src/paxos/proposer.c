@@ -93,7 +93,7 @@ static bool needs_accept(const cake__proposer_t *proposer, cake__paxos_change_t 
     bool needs = !proposer->is_agreed || proposer->has_latecomer;
     for (size_t i = 0; i < count; i++)
         needs |= changes[i]->is_noted || changes[i]->was_sent ||
-                 (changes[i]->verb == CAKE__PAXOS_READ && proposer->newest.number != 0);
+                 (changes[i]->verb == CAKE__PAXOS_READ && (proposer->newest.number != 0 || changes[i]->needs_row));
     return needs;
 }
 

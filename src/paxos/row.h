@@ -78,6 +78,7 @@ typedef struct cake__paxos_change {
     int64_t number;
     uint64_t ttl_ms; /* 0: no lease */
     bool keeps_lease;
+    bool needs_row; /* If this read finds no row, its round writes a tombstone, which carries the quorum's `gone`. */
 
     uint8_t id[CAKE__CHANGE_ID_LEN];
     uint64_t since; /* wherever it happens, its mark is above this */

@@ -4,8 +4,11 @@
  *   2. A row that a majority of the old has is chosen: it is copied as it is, to those of the new that lack it.
  *   3. Any other is read, which writes it anew if acceptors differ. Copying the newest would not do: two new acceptors
  *      would make it look chosen, beside a later one that an old acceptor has which was not asked.
+ *      If only a minority has listed a row, an acceptor that was not asked may have removed the key's tombstone. The
+ *      read then writes a row even if it finds none, so that the key's marks continue above that acceptor's `gone`.
  *   4. The new get a floor above all that the old had promised: a row that was not listed must not beat later ones.
- *      And `gone`, for the rows that the old have removed: a listed row may have been, by one that was not asked.
+ *      They also get the greatest listed `gone`. The mark of a listed row must not raise `gone`, because that row may
+ *      be new, and the recent IDs of all other missing keys would then have an unknown outcome.
  *
  * Outside a joint epoch, the same paging serves a repair pass (repair.h), which only rewrites the rows that differ. */
 #include "paxos/proposer.h"
@@ -18,7 +21,6 @@ typedef struct listed {
     cake__reader_t rest;
     cake_slice_t name, row;
     cake__ballot_t ballot;
-    uint64_t top;
     bool is_deleted;
 } listed_t;
 
@@ -36,7 +38,6 @@ static bool take_next(listed_t *listed)
     bool is_sound = listed->rest.err == 0 && listed->row.len > 0 && cake__paxos_row_read(listed->row, &row) &&
                     cake__slice_compare(before, listed->name) < 0;
     listed->ballot = row.ballot;
-    listed->top = row.top;
     listed->is_deleted = row.is_deleted;
     return is_sound;
 }
@@ -70,8 +71,9 @@ static void on_read(const cake_register_result_t *result, void *arg)
 static void read_row(cake_registers_t *registers, cake__call_kind_t kind, cake_slice_t name)
 {
     cake__moving_t *moving = &registers->controller->moving;
-    const int err = cake__register_own(registers, kind, name, &(cake__paxos_change_t){.verb = CAKE__PAXOS_READ},
-                                       on_read, registers);
+    /* A forwarded read would lose `needs_row`, which is not part of the message. */
+    const cake__paxos_change_t read = {.verb = CAKE__PAXOS_READ, .needs_row = kind == CAKE__CALL_HERE};
+    const int err = cake__register_own(registers, kind, name, &read, on_read, registers);
     moving->under_way += err == 0;
     moving->has_failed |= err != 0;
 }
@@ -92,7 +94,6 @@ static void move_row(cake_registers_t *registers, listed_t *lists, cake_slice_t 
     cake__moving_t *moving = &registers->controller->moving;
     cake__register_item_t copy = {.kind = CAKE__ITEM_COPY, .name = name};
     cake__ballot_t newest = CAKE__BALLOT_NONE;
-    uint64_t top = 0;
     bool has_value = false;
     cake__poll_t poll;
     cake__poll_begin(&poll);
@@ -100,7 +101,6 @@ static void move_row(cake_registers_t *registers, listed_t *lists, cake_slice_t 
         if (!cake__slice_equal(lists[i].name, name))
             continue;
         cake__poll_add(&poll, i, lists[i].ballot);
-        top = cake__max_u64(top, lists[i].top);
         has_value |= !lists[i].is_deleted;
         if (cake__ballot_compare(lists[i].ballot, newest) > 0) {
             newest = lists[i].ballot;
@@ -117,8 +117,7 @@ static void move_row(cake_registers_t *registers, listed_t *lists, cake_slice_t 
         return;
     }
     if (!cake__is_majority(holders, configuration->old)) {
-        read_row(registers, CAKE__CALL_PLAIN, name);
-        moving->gone = cake__max_u64(moving->gone, top);
+        read_row(registers, cake__is_majority(poll.yes, configuration->old) ? CAKE__CALL_PLAIN : CAKE__CALL_HERE, name);
         return;
     }
     for (unsigned i = 0; i < configuration->count; i++) {

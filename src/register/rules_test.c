@@ -4,6 +4,7 @@
  * ctest: no-tsan: one thread */
 #include "register/calls.h"
 #include "register/cluster_test.h"
+#include "register/controller.h"
 #include "register/view.h"
 
 #define NAME cake__slice("ks\0a", 4)
@@ -318,7 +319,39 @@ static void a_row_moves_that_only_one_of_those_in_reach_has(void **state)
     crash(&voting, 3);
     assert_int_equal(change_to(&voting, 1, "4"), 0);
     assert_register(&voting, 4, "a", "x");
-    assert_true(voting.nodes[4].registers->serving->acceptor.gone > ballot.number); /* node 3 may have removed it */
+    /* The mark of that row would put the recent IDs of all missing keys in doubt. */
+    assert_true(voting.nodes[4].registers->serving->acceptor.gone < ballot.number);
+    voting_close(&voting);
+}
+
+static bool has_listed(void *registers)
+{
+    return ((cake_registers_t *)registers)->controller->moving.is_copying;
+}
+
+/* Node 3 has removed the tombstone that node 1 never had. Nodes 1 and 2 list their rows, but nodes 1 and 3 respond to
+ * the read. */
+static void versions_increase_if_a_move_finds_a_listed_row_removed(void **state)
+{
+    voting_t voting = {0};
+    voting_open(&voting, 4);
+    cake__world_t *world = voting.cluster.world;
+    const cake__ballot_t ballot = new_ballot(&voting);
+    const uint64_t removed_mark = ballot.number + 1;
+    asking_t raise = {.item = {.kind = CAKE__ITEM_RAISE, .ballot.run = removed_mark}}, change = {0};
+    run_at(&voting, 3, serve, &raise);
+    assert_true(takes(&voting, 2, ballot, "x"));
+    cut(&voting, 1, 3, true);
+    const uint64_t until_ns = cake__world_now_ns(world) + 60000 * CAKE_NS_PER_MS;
+    assert_int_equal(cake_registers_change_async(voting.nodes[1].registers, (uint16_t[]){4}, 1, on_result, &change), 0);
+    assert_true(cake__world_run_until(world, has_listed, voting.nodes[1].registers, until_ns));
+    crash(&voting, 2);
+    cut(&voting, 1, 3, false);
+    assert_true(cake__world_run_until(world, has_ended, &change, until_ns));
+    assert_int_equal(change.err, 0);
+    uint64_t version;
+    assert_int_equal(put_if(&voting, 4, "a", "y", 0, &version), 0);
+    assert_true(version > removed_mark);
     voting_close(&voting);
 }
 
@@ -385,6 +418,7 @@ int main(void)
         cmocka_unit_test(many_that_form_a_set_far_apart_do_not_stop_each_other_for_ever),
         cmocka_unit_test(the_set_changes_although_callers_would_not_wait_for_it),
         cmocka_unit_test(a_row_moves_that_only_one_of_those_in_reach_has),
+        cmocka_unit_test(versions_increase_if_a_move_finds_a_listed_row_removed),
         cmocka_unit_test(what_the_old_have_promised_binds_the_new),
         cmocka_unit_test(a_row_that_was_not_chosen_is_not_copied),
         cmocka_unit_test(who_joins_again_has_the_rows_of_now_and_no_others),

@@ -86,7 +86,7 @@ static void a_row_that_is_half_collected(world_t *world)
     collect_begin(world, 0);
     flow(world, (reach_t){A | B | C, B, 0, 0});
     expect(world, world->removed.number != 0, "nothing was collected");
-    move(world, C | D | E, (reach_t){B | C | D | E, D | E, A | C, 0});
+    move(world, C | D | E, (reach_t){B | C | D | E, B | C | D | E, A | C, 0});
     try_op(world, op, 2, (reach_t){D | E, D | E, 0, 0});
     try_new(world, reading, 2, D | E, D | E);
 }

@@ -40,7 +40,6 @@ static void copy(world_t *world)
     const cake__configuration_t *configuration = configuration_at(world->epoch);
     mover_t *mover = &world->mover;
     row_id_t newest = 0;
-    uint64_t top = 0;
     cake__poll_t poll;
     cake__poll_begin(&poll);
     for (unsigned i = 0; i < ACCEPTORS; i++) {
@@ -49,16 +48,16 @@ static void copy(world_t *world)
             cake__poll_add(&poll, i, row->ballot);
         if (cake__ballot_compare(row->ballot, row_at(newest)->is.ballot) > 0)
             newest = mover->rows[i];
-        top = cake__max_u64(top, row->top);
     }
     const bool is_chosen = cake__is_majority(cake__poll_holders(&poll, row_at(newest)->is.ballot), configuration->old);
     const bool is_read = newest != 0 && !is_chosen;
-    if (is_read && (mover->read = (uint16_t)call_begin(world, NOBODY, MOVER, NOBODY)) == NOBODY)
+    const bool needs_row = !cake__is_majority(poll.yes, configuration->old);
+    if (is_read && (mover->read = (uint16_t)call_begin_move(world, needs_row)) == NOBODY)
         return;
     message_t message = question_of(world, COPY);
     message.row = is_chosen ? newest : 0;
     message.floor = mover->floor;
-    message.gone = cake__max_u64(mover->gone, is_read ? top : 0);
+    message.gone = mover->gone;
     mover->stage = COPYING;
     mover->answered = 0;
     post_to(world, configuration->new, message);

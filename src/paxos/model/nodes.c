@@ -317,6 +317,18 @@ unsigned call_begin(world_t *world, unsigned op, unsigned node, unsigned via)
     return at;
 }
 
+unsigned call_begin_move(world_t *world, bool needs_row)
+{
+    if (!needs_row)
+        return call_begin(world, NOBODY, MOVER, NOBODY);
+    const unsigned at = call_new(world, NOBODY, MOVER);
+    if (at != NOBODY) {
+        world->calls[at].change.needs_row = true;
+        propose(world, at, NOBODY);
+    }
+    return at;
+}
+
 void call_wake(world_t *world, unsigned at, unsigned via)
 {
     if (world->calls[at].state == FORWARDED)

@@ -156,6 +156,7 @@ void acceptor_make_room(world_t *world, unsigned at, uint64_t gone); /* gone: of
 unsigned op_new(world_t *world, cake__paxos_change_t change, uint64_t expected_value);
 /* via: the node that it is forwarded to, or NOBODY. Returns the call, or NOBODY if there is no room. */
 unsigned call_begin(world_t *world, unsigned op, unsigned node, unsigned via);
+unsigned call_begin_move(world_t *world, bool needs_row);  /* Starts the mover's read of the row. */
 void call_wake(world_t *world, unsigned at, unsigned via); /* it has waited long enough for what it waits for */
 void call_fail(world_t *world, unsigned at);
 void collect_begin(world_t *world, unsigned acceptor);
