@@ -3,12 +3,14 @@
 #include "sim/workloads/groups.h"
 #include "sim/waivers.h"
 
+#include "group/inventory/inventory.h"
 #include "group/replica.h"
 
 #include <inttypes.h>
 #include <stdio.h>
 
-#define IDLE_NS (2 * CAKE__SECOND_NS)
+#define IDLE_NS       (2 * CAKE__SECOND_NS)
+#define WAL_BYTES_MAX (8u << 20)
 
 static cake__observed_group_t *group_of(cake__list_t *link)
 {
@@ -283,14 +285,31 @@ bool cake__are_groups_recovered(cake__trial_t *trial, char *why, size_t size)
     return true;
 }
 
-/* The survivors of a lost group keep asking for votes. */
+/* A group can be created again with one member, whose disk is lost before its replica has ever reported. */
+static bool has_lost_new_group(const cake__trial_t *trial, const cake_groups_t *groups)
+{
+    CAKE__GROUPS_FOR_EACH(group, groups)
+    {
+        if (!cake__group_is_lost(group))
+            continue;
+        const cake__raft_config_t first = cake__group_describe(group).config;
+        if (first.count == 1 && trial->nodes[cake__raft_node_of(first.members[0].id) - 1]->has_lost_disk)
+            return true;
+    }
+    return false;
+}
+
+/* The nodes keep looking for the replicas of a lost group, and its survivors keep asking for votes. */
 bool cake__are_groups_idle(cake__trial_t *trial, char *why, size_t size)
 {
     struct cake__trial_groups *all = trial->groups;
     uint64_t activity = 0;
     for (uint32_t i = 0; i < trial->node_count; i++) {
+        cake_groups_t *groups = cake_sim_groups(trial, trial->nodes[i]->id);
         cake_groups_stats_t stats = CAKE_GROUPS_STATS_INIT;
-        (void)cake_groups_stats(cake_sim_groups(trial, trial->nodes[i]->id), &stats);
+        if (groups != NULL && has_lost_new_group(trial, groups))
+            return true;
+        (void)cake_groups_stats(groups, &stats);
         activity += stats.messages_sent + stats.wal_writes;
     }
     const uint64_t now_ns = cake__world_now_ns(trial->world);
@@ -299,4 +318,21 @@ bool cake__are_groups_idle(cake__trial_t *trial, char *why, size_t size)
     all->activity = activity;
     snprintf(why, size, "groups without requests still send messages or write to the WAL");
     return now_ns >= all->quiet_since_ns + IDLE_NS || cake__is_any_group_lost(trial);
+}
+
+/* Stranded entries pin their rows until the WAL has reached the limit of their replica (group/log/salvage.h). */
+void cake__check_wal_size(cake__trial_node_t *node)
+{
+    const cake_groups_t *groups = cake_sim_groups(node->trial, node->id);
+    uint64_t pinned_bytes = 0;
+    if (groups == NULL)
+        return;
+    CAKE__GROUPS_FOR_EACH(group, groups)
+    {
+        if (cake__salvage_first_row(group->replica) != UINT64_MAX)
+            pinned_bytes = cake__max_u64(pinned_bytes, group->replica->salvage->limit_bytes);
+    }
+    if (groups->stats.wal_bytes > pinned_bytes + WAL_BYTES_MAX)
+        cake__violation(node->trial, "resources", "the WAL of node %u still has %" PRIu64 " bytes", node->id,
+                        groups->stats.wal_bytes);
 }

@@ -17,7 +17,6 @@
 #define GROUPS_MAX     5u
 #define BLOCK_WORDS    512u /* Commands and snapshots are padded with blocks of this many 64-bit words. */
 #define COMMAND_BYTES  (96u << 10)
-#define WAL_BYTES_MAX  (8u << 20)
 #define FINAL_ROUND_NS (15 * CAKE__SECOND_NS)
 
 typedef struct chain_run chain_run_t;
@@ -502,13 +501,8 @@ static void check_run(void *arg, cake_sim_t *sim)
         is_last = must_succeed(sim);
         run_final_round(run);
     }
-    for (uint32_t i = 0; i < sim->node_count; i++) {
-        cake_groups_stats_t stats = CAKE_GROUPS_STATS_INIT;
-        (void)cake_groups_stats(cake_sim_groups(sim, sim->nodes[i]->id), &stats);
-        if (stats.wal_bytes > WAL_BYTES_MAX)
-            cake__violation(sim, "resources", "the WAL of node %u still has %" PRIu64 " bytes", sim->nodes[i]->id,
-                            stats.wal_bytes);
-    }
+    for (uint32_t i = 0; i < sim->node_count; i++)
+        cake__check_wal_size(sim->nodes[i]);
 }
 
 const cake_sim_workload_t *cake_sim_group_workload(void)

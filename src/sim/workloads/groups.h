@@ -105,6 +105,8 @@ bool cake__is_any_group_lost(const cake__trial_t *trial);
 bool cake__may_groups_form_twice(const cake__trial_t *trial);
 bool cake__are_groups_recovered(cake__trial_t *trial, char *why, size_t size);
 bool cake__are_groups_idle(cake__trial_t *trial, char *why, size_t size);
+/* Reports a violation if the node has not erased the rows of its WAL that no group needs. */
+void cake__check_wal_size(cake__trial_node_t *node);
 
 bool cake__has_group_workload(const cake__trial_t *trial);
 /* This function also returns true for the workloads that extend the consistent one. */
