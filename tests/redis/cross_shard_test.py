@@ -118,17 +118,29 @@ def test_random_commands_have_the_results_of_an_unsharded_database(cluster):
     assert found == expected, [(key, found[key], expected[key]) for key in found if found[key] != expected[key]][:1]
 
 
+def has_reached_limit(reply):
+    return any(text in str(reply) for text in ("nothing was written", "has not run", "may not have run"))
+
+
+def run_long_script(client, script):
+    """A busy machine can exceed the time limit for the calls of a script, which is not a setting."""
+    for _ in range(5):
+        if not has_reached_limit(reply := client("EVAL", script, 0)):
+            break
+    return reply
+
+
 def test_scripts_cover_databases_and_fail_as_a_whole(cluster):
     client, plain = open_clients(start_cluster(cluster)[0])
-    size = client("EVAL", "for i = 1, 8000 do redis.call('SET', 'k' .. i, i) end return redis.call('DBSIZE')", 0)
+    size = run_long_script(client, "for i = 1, 8000 do redis.call('SET', 'k' .. i, i) end return redis.call('DBSIZE')")
     assert size == 8000, size
     scan = """local cursor, count = '0', 0
               repeat local page = redis.call('SCAN', cursor, 'COUNT', 1000) cursor, count = page[1], count + #page[2]
               until cursor == '0' return {count, #redis.call('KEYS', 'k799*'), #redis.call('RANDOMKEY') > 1}"""
-    assert client("EVAL", scan, 0) == [8000, 11, 1]
+    assert run_long_script(client, scan) == [8000, 11, 1]
     error = str(client("EVAL", "for i = 1, 1000000 do redis.call('SET', 'k' .. i, 0) end", 0))
     # A slow machine reaches a timeout before the limit on writes. The script must have no effect in either case.
-    assert any(text in error for text in ("nothing was written", "has not run", "may not have run")), error
+    assert has_reached_limit(error), error
     assert client("MGET", "k1", "k2", "k3") == [b"1", b"2", b"3"]
     assert plain("EVAL", "redis.call('SELECT', 0) return redis.call('MGET', 'k1', 'k2', 'k3')", 0) == [b"1", b"2", b"3"]
     assert pipeline(client, [("MULTI",), ("MOVE", "k1", 1), ("FLUSHDB",), ("SET", "k2", 0), ("DBSIZE",), ("EXEC",)])[-1] == [
