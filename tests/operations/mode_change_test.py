@@ -172,6 +172,17 @@ def test_a_refused_change_leaves_the_keys_and_the_mode(cluster: Cluster) -> None
     wait_for("the mode on the node that was down", lambda: modes_of(nodes) == {"cache"})
 
 
+def test_keys_that_exceed_the_free_memory_stay_in_their_mode(cluster: Cluster) -> None:
+    node, = nodes = start(cluster, 1, "--storage", "memory", "--max-process-memory-mib", "64", "--redis-db", "1=consistent")
+    client, other = Client(node), connect(node, 1)
+    assert all(client("SET", f"key:{n}", "x" * 100000) == b"OK" for n in range(60))
+    assert all(other("SETRANGE", f"ballast:{n}", 4000000, "x") == 4000001 for n in range(16))
+    refused(node.run("config", "set", "db.0", "consistent"), 5, "that node 1 has left", "nothing was changed")
+    assert modes_of(nodes) == {"data"} and Client(node)("DBSIZE") == 60
+    change(node, "set", "maxmemory", "200mb")
+    assert "Keys moved to the new mode: 60." in change(node, "set", "db.0", "consistent")
+
+
 def test_the_first_consistent_database_starts_with_all_of_its_voters_or_not_at_all(cluster: Cluster) -> None:
     first, second, third = nodes = start(cluster, 3)
     wait_for_all(nodes, safe_to_stop=True)

@@ -296,8 +296,9 @@ static bool copy(conversion_t *conversion)
                       .target = is_import ? &conversion->consistent_port : &conversion->other_port,
                       .is_to_consistent = is_import,
                       .keeps_existing = current_stage(conversion) == STAGE_MERGING,
+                      .room.bytes = UINT64_MAX,
                       .progress = &conversion->node->modes->copied_keys};
-    const bool is_copied = copy_keys(&job);
+    const bool is_copied = (!is_import || room_measure(conversion->host, job.target, &job.room)) && copy_keys(&job);
     atomic_store(job.progress, 0);
     conversion->result->copied = job.copied;
     conversion->result->kept = job.kept;

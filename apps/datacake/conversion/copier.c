@@ -115,6 +115,8 @@ static bool write_chunk(void *arg, stored_key_t *key, const redisReply *chunk)
     copier_t *copier = arg;
     port_t *target = copier->job->target;
     const cake_slice_t name = copier->job->keeps_existing ? WORD(DRAFT_KEY) : key->name;
+    if (chunk != NULL && !copier->is_key_begun && !room_add_key(&copier->job->room, key, target->problem))
+        return false;
     if (key->type == CAKE_RDB_STRING) {
         if (chunk != NULL && chunk->type == REDIS_REPLY_STRING)
             queue_string(target, key, reply_bytes(chunk));

@@ -3,9 +3,9 @@
 #include "common/clock.h"
 #include "conversion/reader.h"
 #include "conversion/record.h"
+#include "conversion/room.h"
 
 #include <stdio.h>
-#include <stdlib.h>
 
 #define POLL_NS      50000000
 #define STALL_MS     600000u /* The wait fails after this time without a returned bucket. */
@@ -88,17 +88,6 @@ static bool measure_page(void *arg, stored_key_t *keys, size_t count)
         return false;
     for (size_t i = 0; i < replies->elements; i++)
         measurement->away_bytes += (uint64_t)reply_at(replies, i)->integer;
-    freeReplyObject(replies);
-    return true;
-}
-
-static bool read_max_memory(port_t *port, uint64_t *max_bytes)
-{
-    port_queue(port, WORDS(WORD("INFO"), WORD("memory")));
-    redisReply *replies = port_run(port);
-    if (replies == NULL)
-        return false;
-    *max_bytes = strtoull(info_field(reply_at(replies, 0), "maxmemory"), NULL, 10);
     freeReplyObject(replies);
     return true;
 }
