@@ -2,6 +2,7 @@
  *
  *   1. A majority of the old lists the page. Each does so in the joint epoch, and so has ended the one before.
  *   2. A row that a majority of the old has is chosen: it is copied as it is, to those of the new that lack it.
+ *      A row that a majority of the old lacks is skipped, as if only that majority had responded.
  *   3. Any other is read, which writes it anew if acceptors differ. Copying the newest would not do: two new acceptors
  *      would make it look chosen, beside a later one that an old acceptor has which was not asked.
  *      If only a minority has listed a row, an acceptor that was not asked may have removed the key's tombstone. The
@@ -116,6 +117,8 @@ static void move_row(cake_registers_t *registers, listed_t *lists, cake_slice_t 
         }
         return;
     }
+    if (cake__is_majority(moving->listed & ~poll.yes, configuration->old))
+        return; /* The row is not chosen, and a full acceptor could refuse to store it forever. */
     if (!cake__is_majority(holders, configuration->old)) {
         read_row(registers, cake__is_majority(poll.yes, configuration->old) ? CAKE__CALL_PLAIN : CAKE__CALL_HERE, name);
         return;

@@ -324,6 +324,17 @@ static void a_row_moves_that_only_one_of_those_in_reach_has(void **state)
     voting_close(&voting);
 }
 
+/* The other acceptors may have refused the row because they are full, so the move must not need to write it. */
+static void a_row_that_a_majority_lacks_does_not_move(void **state)
+{
+    voting_t voting = {0};
+    voting_open(&voting, 4);
+    assert_true(takes(&voting, 1, new_ballot(&voting), "x"));
+    assert_int_equal(change_to(&voting, 1, "4"), 0);
+    assert_register(&voting, 4, "a", NULL);
+    voting_close(&voting);
+}
+
 static bool has_listed(void *registers)
 {
     return ((cake_registers_t *)registers)->controller->moving.is_copying;
@@ -418,6 +429,7 @@ int main(void)
         cmocka_unit_test(many_that_form_a_set_far_apart_do_not_stop_each_other_for_ever),
         cmocka_unit_test(the_set_changes_although_callers_would_not_wait_for_it),
         cmocka_unit_test(a_row_moves_that_only_one_of_those_in_reach_has),
+        cmocka_unit_test(a_row_that_a_majority_lacks_does_not_move),
         cmocka_unit_test(versions_increase_if_a_move_finds_a_listed_row_removed),
         cmocka_unit_test(what_the_old_have_promised_binds_the_new),
         cmocka_unit_test(a_row_that_was_not_chosen_is_not_copied),
