@@ -96,9 +96,11 @@ def restore_until(node, backup, text, flags=("--replace",)):
                 if found or not before:
                     return found + after
 
-        def resume(is_cut=False):
+        def resume(is_cut=False, reply=None):
             upstream.sendall(held)
-            if is_cut:
+            if reply:
+                connection.sendall(reply)
+            elif is_cut:
                 connection.shutdown(socket.SHUT_RDWR)
             else:
                 relay(b"no such text")
@@ -147,6 +149,18 @@ def test_an_interrupted_replacement_leaves_a_whole_collection(cluster: Cluster) 
         resume()
     assert client("SMEMBERS", "cart") == [b"saved"]
     wait_for("the removal", lambda: start_restore(node, backup, "--db=0").wait() == 0 and not scratch.exists())
+
+
+def test_an_error_before_the_reply_to_a_replacement_keeps_its_key_in_the_journal(cluster: Cluster) -> None:
+    node, backup = start(cluster, *REDIS, "--redis-db", "0=data"), cluster.dir / "backup"
+    assert Client(node)("SADD", "cart", "saved") == 1
+    succeed(node.run("backup", backup))
+    with restore_until(node, backup, b"SADD") as (command, resume):
+        resume(reply=b"-OOM command not allowed\r\n")
+        assert command.wait() == 5
+    result = node.run("restore", backup, "--db=0")
+    assert result.status == 5 and "possibly incomplete: cart" in result.err, result.err
+    assert "restored 1 key" in succeed(node.run("restore", backup, "--db=0", "--replace"))
 
 
 def test_a_repeated_restore_does_not_accept_an_incomplete_collection(cluster: Cluster) -> None:

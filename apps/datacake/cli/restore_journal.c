@@ -243,7 +243,7 @@ static bool is_own(const restore_journal_t *journal, const char *owner)
 static bool abandon_entry(restore_journal_t *journal, size_t index, const char *entry)
 {
     const char *owner = owner_of(journal, entry);
-    if (is_own(journal, owner) && !may_be_fragment(owner) && !journal->destination->has_torn_key)
+    if (is_own(journal, owner) && !may_be_fragment(owner) && !journal->destination->may_have_torn_key)
         return json_object_del(journal->entries, entry) == 0;
     return set_owner(journal, index, entry, ENDED);
 }

@@ -74,7 +74,7 @@ struct destination {
     const args_t *args;
     bool replaces;
     bool has_atomic_keys;   /* A failed write leaves no key incomplete. */
-    bool has_torn_key;      /* A command has failed inside the transaction of a key with is_atomic. */
+    bool may_have_torn_key; /* A command may have failed inside the transaction of a key with is_atomic. */
     bool merges;            /* The data is always available, so no condition can see the writes of all nodes. */
     bool may_have_remnants; /* A check has seen a key whose earlier restore may have left a temporary key. */
     /* Unless this timestamp is empty, the writes must lose against all writes after it. */

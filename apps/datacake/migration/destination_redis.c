@@ -117,10 +117,8 @@ static bool on_executed(void *arg, target_reply_t *answered)
     database_t *database = arg;
     target_t *target = database->loader.target;
     for (size_t i = 0; i < answered->reply->elements; i++) {
-        if (reply_at(answered->reply, i)->type != REDIS_REPLY_ERROR)
-            continue;
-        database->base.has_torn_key = true;
-        return link_refused(&target->link, reply_at(answered->reply, i));
+        if (reply_at(answered->reply, i)->type == REDIS_REPLY_ERROR)
+            return link_refused(&target->link, reply_at(answered->reply, i));
     }
     return target_require_success(target, answered);
 }
@@ -211,9 +209,12 @@ static int write_batch(destination_t *destination)
         !target_write(loader->target, database->db, WORDS(WORD("CLIENT"), WORD("BACKDATE"), WORD(destination->as_of))))
         return report(database, CAKE_ECANCELED);
     const int status = load_batch(database, true);
+    const bool is_written = status == 0 && loader_flush(loader) && target_drain(loader->target);
+    /* After an error reply, the node still runs the later transactions, whose replies stay unread. */
+    destination->may_have_torn_key = !is_written && loader->target->link.reply != NULL;
     if (status != 0)
         loader_abandon(loader);
-    if (status == 0 && !(loader_flush(loader) && target_drain(loader->target)))
+    else if (!is_written)
         return report(database, CAKE_ECANCELED);
     destination->overtaken = loader->kept;
     return status;
