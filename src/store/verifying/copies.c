@@ -94,7 +94,7 @@ bool cake__verify_is_nowhere(cake__verifying_t *verifying, const cake_record_t *
         cake__compared_row_t row;
         int err = cake__compare_ask(verifying->store, verifying->peers[i], &request, &answer);
         bool has_row = err == 0 && cake__reader_left(&answer.reader) > 0;
-        is_nowhere = err == CAKE_ENOTFOUND || (err == 0 && !has_row) ||
+        is_nowhere = err == CAKE_ENOTFOUND || err == CAKE_ECORRUPT || (err == 0 && !has_row) ||
                      (has_row && cake__compare_get_row(&answer, &row) && cake__beats(record, &row.record));
         cake__compare_end(&answer);
     }

@@ -160,6 +160,24 @@ static void only_a_verification_gives_up_the_last_copy(void **state)
     cluster_close(&cluster);
 }
 
+static void a_document_that_is_damaged_on_all_replicas_is_removed(void **state)
+{
+    cluster_t cluster = {0};
+    rotting_t rotting[3];
+    found_t found;
+    open_filled(&cluster, 3, 1);
+    for (int id = 1; id <= 3; id++)
+        restart_with_damage(&cluster, id, &rotting[id - 1], "k7");
+    for (int id = 1; id <= 3; id++) {
+        assert_int_equal(verify(&cluster, id, false, &found).wrong, 1);
+        assert_int_equal(read_value(&cluster, id, "k7"), CAKE_ENOTFOUND);
+        assert_int_equal(cluster.members[id].store->repairs->lost_count, 1);
+    }
+    assert_int_equal(put_text(&cluster, 1, "k7", "value", CAKE_ALL), 0);
+    assert_whole(&cluster);
+    cluster_close(&cluster);
+}
+
 static void a_changed_value_without_a_checksum_is_reported(void **state)
 {
     cluster_t cluster = {0};
@@ -199,6 +217,7 @@ int main(void)
         cmocka_unit_test(a_failed_read_starts_a_repair),
         cmocka_unit_test(a_repair_waits_for_a_replica_that_is_down),
         cmocka_unit_test(only_a_verification_gives_up_the_last_copy),
+        cmocka_unit_test(a_document_that_is_damaged_on_all_replicas_is_removed),
         cmocka_unit_test(a_changed_value_without_a_checksum_is_reported),
         cmocka_unit_test(a_new_replica_receives_the_documents_around_a_damaged_one),
     };

@@ -89,7 +89,7 @@ bool cake__is_same_record(const cake_record_t *a, const cake_record_t *b);
  * the row a tombstone if its record has become one in that way. */
 void cake__follow_record(const cake__held_t *keyspace, bool has_deadline, const cake_record_t *record,
                          cake_record_t *row);
-/* Returns whether each replica says that it has neither this write nor a later one. */
+/* Returns whether each replica says that it has no intact copy of this write or of a later one. */
 bool cake__verify_is_nowhere(cake__verifying_t *verifying, const cake_record_t *record);
 /* Fetches the row of this record from a replica that has exactly this record. *out borrows from *answer, which has to
  * be ended (cake__compare_end). CAKE_ENOTFOUND: no replica has it. */
