@@ -262,12 +262,16 @@ static int restore_keys(restore_t *restore, const cake__backup_info_t *info)
         return status;
     if (restore->destination->merges && !restore->destination->replaces && restore->next_point[0] == 0)
         fail(args, 0,
-             "warning: a node is older than 0.6.0, so the restore can overwrite keys that clients create meanwhile");
+             "warning: a node is older than 0.6.0, so the restore can overwrite keys that clients create meanwhile; "
+             "upgrade the nodes first, or stop the clients");
     const bool has_work = count_writes(restore) > 0 || restore->destination->may_have_remnants;
-    if (has_work && (status = run_pass(restore, &restore->contents, true)) != 0)
+    status = has_work ? run_pass(restore, &restore->contents, true) : 0;
+    /* The keys of a failed batch can count as overtaken, although they do not count as writes. */
+    const uint64_t writes = count_writes(restore), overtaken = restore->destination->overtaken;
+    const uint64_t written = writes > overtaken ? writes - overtaken : 0;
+    if (status != 0)
         return fail(args, status, "stopped after at least %s; run the command again",
-                    phrase_count((int64_t)(count_writes(restore) - restore->destination->overtaken), "key").text);
-    const uint64_t written = count_writes(restore) - restore->destination->overtaken;
+                    phrase_count((int64_t)written, "key").text);
     const uint64_t kept = restore->missing + restore->existing - written;
     printf("restored %s", phrase_count((int64_t)written, "key").text);
     if (kept > 0)
