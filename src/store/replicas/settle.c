@@ -178,6 +178,7 @@ void cake__settle_join_by(cake_store_t *store, const cake__peer_t *by)
     clear(store, CAKE__HERE);
     store->settling->has_base = false;
     store->settling->gets_base = scopes != 0;
+    store->settling->is_base_doubted = !cake__peer_understands(by, CAKE__FEATURE_SETTLES);
     if (scopes != 0)
         follow(store, CAKE__EVERYWHERE);
     if (scopes == ALL_SCOPES && is_near(by))
@@ -314,11 +315,16 @@ typedef enum {
     NEEDS_DISKS,    /* The node also needs the peer's list of replaced disks. */
 } need_t;
 
-/* A replica that has lost its disk keeps its old length until it takes a new one, but it lacks what it had. */
+/* A replica that has lost its disk keeps its old length until it takes a new one, but it lacks what it had.
+ *
+ * Version 0.1.0 adds newcomers to its registry even while it is cut off from the other replicas. In a base from that
+ * version, newcomers could therefore outvote the replicas that have the acknowledged writes. */
 static bool has_from(const cake__peer_t *peer, cake__scope_t scope, need_t need)
 {
-    bool has_lost = peer->settling.base[scope] == length_in(scope, peer) && !peer->is_joined && !is_newcomer(peer);
-    bool has_responded = is_newcomer(peer) && peer->settling.is_asked && peer->settling.is_listed;
+    const bool is_in_base = peer->settling.base[scope] == length_in(scope, peer);
+    const bool is_new = is_newcomer(peer) && !(is_in_base && peer->store->settling->is_base_doubted);
+    bool has_lost = is_in_base && !peer->is_joined && !is_new;
+    bool has_responded = is_new && peer->settling.is_asked && peer->settling.is_listed;
     if (need == NEEDS_DISKS && !cake__registry_has_disks(peer))
         return false;
     return (peer->settling.is_caught_up && !has_lost) || (need != NEEDS_DOCUMENTS && has_responded);
@@ -480,6 +486,7 @@ static bool settle(cake_store_t *store, cake__scope_t scope)
         note_loss(store);
     follow(store, scope);
     settling->has_base = settling->is_settled[scope] = true;
+    settling->is_base_doubted &= scope != CAKE__EVERYWHERE;
     return true;
 }
 

@@ -57,6 +57,7 @@ typedef struct cake__settling {
     uint64_t base_number, base_stored; /* how often the base has changed; up to which change it is on disk */
     bool has_base;                     /* not so in a node that is new or restored, or was alone from its start */
     bool gets_base;                    /* it will once all that the replica has is here by which it joins */
+    bool is_base_doubted;              /* The base is the registry of a node of version 0.1.0, which does not settle. */
     bool is_settled[CAKE__SCOPES];     /* the base is the registry, and that is on disk */
     bool is_claimed;                   /* this node's own length was taken by this disk */
     bool is_forgotten;                 /* it was, and the disk has been forgotten since */

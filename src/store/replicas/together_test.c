@@ -191,6 +191,30 @@ static void a_node_that_restarts_while_joining_does_not_wait_for_a_settled_repli
     cluster_close(&cluster);
 }
 
+/* Node 2 offers each new node a base that includes the earlier new nodes, although it has no majority. */
+static void new_nodes_form_no_majority_with_a_node_of_the_first_release_that_is_cut_off(void **state)
+{
+    cluster_t cluster = {.options.join_timeout_ms = 600000};
+    cluster_open(&cluster, 3, 1, NULL);
+    cluster_crash(&cluster, 2);
+    cluster.members[2].is_released = true;
+    cluster_start(&cluster, 2);
+    cake__world_run_for(cluster.world, 2 * SECOND_NS);
+    cluster_crash(&cluster, 1);
+    cluster_crash(&cluster, 3);
+    for (int id = 4; id <= 6; id++) {
+        cluster_add(&cluster);
+        cluster_start(&cluster, id);
+        cake__world_run_for(cluster.world, 2 * SECOND_NS);
+    }
+    for (int id = 4; id <= 6; id++)
+        assert_false(is_settled(&cluster, id));
+    cluster_start(&cluster, 1);
+    cluster_start(&cluster, 3);
+    cluster_wait(&cluster, cluster_takes_levels, 30000);
+    cluster_close(&cluster);
+}
+
 /* Half of the base is removed, so node 1 must catch up with all remaining replicas, and node 4 is one of them. */
 static void a_replica_that_is_still_joining_does_not_delay_a_removal(void **state)
 {
@@ -404,6 +428,7 @@ int main(void)
         cmocka_unit_test(the_second_node_adopts_the_base_of_the_first_one),
         cmocka_unit_test(a_replica_that_is_still_joining_does_not_delay_the_next_one),
         cmocka_unit_test(a_node_that_restarts_while_joining_does_not_wait_for_a_settled_replica),
+        cmocka_unit_test(new_nodes_form_no_majority_with_a_node_of_the_first_release_that_is_cut_off),
         cmocka_unit_test(a_replica_that_is_still_joining_does_not_delay_a_removal),
         cmocka_unit_test(an_empty_disk_with_the_length_of_a_lost_one_completes_no_majority),
         cmocka_unit_test(a_new_disk_reports_its_length_only_after_storing_it),
