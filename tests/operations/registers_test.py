@@ -154,8 +154,8 @@ def test_a_lock_goes_to_the_next_when_its_lease_ends(cluster: Cluster) -> None:
     with node.connect() as leaver:  # it would hold the lock without knowing
         leaver.sendall(f"POST {path}?lease=600&wait=100 HTTP/1.1\r\nHost: x\r\n\r\n".encode())
         wait_for("one who waits", lambda: count_of(node, "conflicts") > before)
-    good(node.ask("DELETE", f"{path}?token={second['token']}"))
     wait_for("its end", lambda: b"\ndatacake_http_connections 1\n" in node.ask("GET", "/metrics").body)
+    good(node.ask("DELETE", f"{path}?token={second['token']}"))
     bad(node.ask("GET", path), 404, "not_found")
     bad(node.ask("DELETE", f"{path}?token={second['token']}"), 409, "conflict")
 
