@@ -93,6 +93,26 @@ static void a_move_does_not_queue_up_in_a_slow_link(void **state)
     test_close(&scene.site.test);
 }
 
+/* Locks advance the version of the source, which a watch can then have. A source of version 0.5.0 sends no block for
+ * empty buckets, so only the envelope carries that version. */
+static void a_target_overtakes_the_version_of_its_source(void **state)
+{
+    scene_t scene;
+    open_scene(&scene, 0);
+    server_on(&scene.site, 1)->store->node->version.features &= ~(UINT64_C(1) << CAKE__FEATURE_DELETIONS);
+    for (uint64_t id = 1; id <= 200; id++) {
+        const cake__envelope_t lock = {CAKE__VERB_PREPARE, CAKE__LOCKS_ALL, .id = id, .patience_ms = 60000};
+        assert_int_equal(call_shard(&scene.site, scene.source, lock, "").refusal, CAKE__ACCEPTED);
+        (void)call_shard(&scene.site, scene.source, (cake__envelope_t){CAKE__VERB_ABORT, .id = id}, "");
+    }
+    const uint64_t version = scene.source->runner->shard_state.dataset->version;
+    assert_true(scene.target->runner->shard_state.dataset->version < version);
+    start_move(&scene);
+    (void)finish_move(&scene);
+    assert_true(scene.target->runner->shard_state.dataset->version > version);
+    test_close(&scene.site.test);
+}
+
 /* A backup locks the target while several pieces are in flight. */
 static void a_move_continues_after_refused_pieces(void **state)
 {
@@ -175,6 +195,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_move_fills_a_long_link),
         cmocka_unit_test(a_move_does_not_queue_up_in_a_slow_link),
+        cmocka_unit_test(a_target_overtakes_the_version_of_its_source),
         cmocka_unit_test(a_move_continues_after_refused_pieces),
         cmocka_unit_test(a_move_continues_after_a_lost_piece),
         cmocka_unit_test(a_target_refuses_a_piece_after_a_gap),
