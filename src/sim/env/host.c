@@ -239,6 +239,7 @@ cake_env_t *cake__host_start(cake__host_t *host)
     env->last_post = &env->first_post;
     cake__list_init(&env->listeners);
     cake__list_init(&env->sockets);
+    cake__list_init(&env->lanes);
     cake__host_record_fault(host, CAKE__FAULT_HOST);
     host->incarnation++;
     host->env = env;
@@ -268,6 +269,7 @@ void cake__host_crash(cake__host_t *host, cake__crash_t how)
         how = cake__sim_happens(world, CAKE__DRAW_CRASH, 0.5) ? CAKE__CRASH_SILENT : CAKE__CRASH_RESET;
     host->is_silent = how == CAKE__CRASH_SILENT;
     cake__sim_connections_crash(host, host->is_silent);
+    cake__sim_lanes_crash(host->env);
     end_process(host);
     free_blocks(host);
 }

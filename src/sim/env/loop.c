@@ -1,8 +1,10 @@
 /* The loop of a simulated host: timers, posts, deferred calls, gates, and its lanes. */
+#include "sim/env/stack.h"
 #include "sim/env/world.h"
 
 #define DEFERRED_MAX 1000000u /* in one step; more is a loop that never ends */
 #define HUNG_POLL_NS (20 * CAKE_NS_PER_MS)
+#define WAITING_LANE "group-apply" /* Several of these lanes may wait for each other, so each one has a stack. */
 
 struct cake_lane {
     cake__simenv_t *env;
@@ -12,6 +14,8 @@ struct cake_lane {
     uint64_t submitted, ran;
     bool is_closing;
     bool uses_disk;
+    cake__list_t link;        /* Only a lane with a stack is in the list of its environment. */
+    cake__sim_stack_t *stack; /* The work runs on this stack, unless the pointer is NULL. */
     cake_event_fn closed;
     void *arg;
 };
@@ -114,7 +118,9 @@ bool cake__sim_on_loop(cake_env_t *base)
     return env->host->world->current == env->host && !env->host->world->in_lane;
 }
 
-/* ---- gates: the first word says whether it is open ---- */
+/* ---- gates: the first word says whether it is open, and the second one has a lane that is suspended there ---- */
+
+static void schedule_run(cake_lane_t *lane);
 
 void cake__sim_gate_init(cake_env_t *base, cake_gate_t *gate)
 {
@@ -123,7 +129,11 @@ void cake__sim_gate_init(cake_env_t *base, cake_gate_t *gate)
 
 void cake__sim_gate_open(cake_env_t *base, cake_gate_t *gate)
 {
+    cake_lane_t *lane;
+    memcpy((void *)&lane, &gate->opaque[1], sizeof(cake_lane_t *));
     gate->opaque[0] = 1;
+    if (lane != NULL)
+        schedule_run(lane);
 }
 
 void cake__sim_gate_destroy(cake_env_t *base, cake_gate_t *gate)
@@ -138,9 +148,11 @@ static void step_until(cake__host_t *host, const uint64_t *value, uint64_t least
     uint32_t incarnation = host->incarnation;
     uint64_t until_ns = world->now_ns + CAKE__WORLD_WAIT_MAX_NS;
     bool in_lane = world->in_lane;
+    cake_lane_t *lane = world->suspendable;
     CAKE_ASSERT((world->current == NULL || in_lane) && "the loop may not wait");
     world->current = NULL; /* a lane's thread waits as any other does */
     world->in_lane = false;
+    world->suspendable = NULL;
     host->waiting_threads++;
     while (*value < least) {
         CAKE_ASSERT(world->queue_len > 0 && world->queue[0].at_ns <= until_ns && "nothing will end this wait");
@@ -150,6 +162,7 @@ static void step_until(cake__host_t *host, const uint64_t *value, uint64_t least
     host->waiting_threads--;
     world->current = in_lane ? host : NULL;
     world->in_lane = in_lane;
+    world->suspendable = lane;
 }
 
 bool cake__host_has_waiting_thread(const cake__host_t *host)
@@ -159,7 +172,14 @@ bool cake__host_has_waiting_thread(const cake__host_t *host)
 
 void cake__sim_gate_wait(cake_env_t *base, cake_gate_t *gate)
 {
-    step_until(cake__simenv(base)->host, &gate->opaque[0], 1);
+    cake__host_t *host = cake__simenv(base)->host;
+    cake_lane_t *lane = host->world->suspendable;
+    if (lane == NULL || lane->env->host != host) {
+        step_until(host, &gate->opaque[0], 1);
+    } else if (gate->opaque[0] == 0) {
+        memcpy(&gate->opaque[1], (const void *)&lane, sizeof(cake_lane_t *));
+        cake__sim_stack_suspend(lane->stack);
+    }
 }
 
 /* ---- lanes ---- */
@@ -205,9 +225,20 @@ int cake__sim_lane_open(cake_env_t *base, const char *name, cake_lane_t **out)
     lane->uses_disk = uses_disk(name);
     lane->last = &lane->first;
     lane->last_done = &lane->first_done;
+    cake__list_init(&lane->link);
+    if (strcmp(name, WAITING_LANE) == 0) {
+        lane->stack = cake__sim_stack_new();
+        cake__list_push_back(&env->lanes, &lane->link);
+    }
     env->open_count++;
     *out = lane;
     return 0;
+}
+
+void cake__sim_lanes_crash(cake__simenv_t *env)
+{
+    for (cake__list_t *link; (link = cake__list_pop_front(&env->lanes)) != NULL;)
+        cake__sim_stack_free(CAKE_CONTAINER_OF(link, cake_lane_t, link)->stack);
 }
 
 static void submit(cake_lane_t *lane, cake_work_t *work)
@@ -235,6 +266,20 @@ void cake__sim_lane_run(cake_lane_t *lane, cake_work_t *work)
     step_until(lane->env->host, &lane->ran, lane->submitted);
 }
 
+/* Returns false if the work waits at a gate. */
+static bool run_work(cake_lane_t *lane, const cake_work_t *work)
+{
+    cake__world_t *world = lane->env->host->world;
+    if (lane->stack == NULL) {
+        work->run(work->arg);
+        return true;
+    }
+    world->suspendable = lane;
+    const bool has_returned = cake__sim_stack_run(lane->stack, work->run, work->arg);
+    world->suspendable = NULL;
+    return has_returned;
+}
+
 void cake__sim_run_lane_work(cake__world_t *world, cake__host_t *host, void *object)
 {
     cake_lane_t *lane = object;
@@ -244,7 +289,8 @@ void cake__sim_run_lane_work(cake__world_t *world, cake__host_t *host, void *obj
         cake__sim_schedule(world, CAKE__SIM_LANE_RUN, host, world->now_ns + HUNG_POLL_NS, lane);
         return;
     }
-    work->run(work->arg);
+    if (!run_work(lane, work))
+        return;
     lane->ran++;
     lane->first = work->next;
     if (lane->first == NULL)
@@ -293,6 +339,8 @@ void cake__sim_run_lane_closed(cake__world_t *world, cake__host_t *host, void *o
     cake_event_fn closed = lane->closed;
     void *arg = lane->arg;
     lane->env->open_count--;
+    cake__list_remove(&lane->link);
+    cake__sim_stack_free(lane->stack);
     cake__free(&lane->env->base.alloc, lane);
     if (closed != NULL)
         closed(arg);

@@ -3,6 +3,7 @@
  *   world.c     the queue of events and the step; links; faults           host.c   life and death, clocks, heap
  *   loop.c      timers, posts, deferred calls, gates, lanes               stream.c connections, listeners, streams
  *   datagram.c  datagrams and names                                       pipe.c   bytes under way in one direction
+ *   stack.h     threads that wait while the world continues
  *
  * What a process has (simenv, listeners, stream handles, lanes) is gone when it crashes. What the machine or the net
  * has (host, connections, packets) is the world's memory, and stays. Each event of a process has its incarnation, and
@@ -111,8 +112,9 @@ struct cake__world {
     uint32_t host_count, host_capacity;
     cake__sim_link_t *links; /* from * link_stride + to, counted from 0 */
     uint32_t link_stride;
-    cake__host_t *current; /* whose event runs now */
-    bool in_lane;          /* it is work of a lane, not the loop */
+    cake__host_t *current;    /* whose event runs now */
+    bool in_lane;             /* it is work of a lane, not the loop */
+    cake_lane_t *suspendable; /* The current event runs on the stack of this lane, unless the pointer is NULL. */
     cake__list_t connections;
     cake__random_t draws[CAKE__DRAW_COUNT];
 };
@@ -126,7 +128,8 @@ typedef struct cake__simenv {
     cake_post_t *first_post, **last_post;
     cake__deferreds_t deferreds;
     cake__list_t listeners, sockets;
-    size_t open_count; /* listeners, streams, lanes, datagram sockets, resolves: 0 when it is closed */
+    cake__list_t lanes; /* These lanes have a stack. */
+    size_t open_count;  /* listeners, streams, lanes, datagram sockets, resolves: 0 when it is closed */
 } cake__simenv_t;
 
 /* A block of a simulated heap begins with this. */
@@ -310,6 +313,7 @@ void cake__sim_gate_wait(cake_env_t *env, cake_gate_t *gate);
 void cake__sim_gate_open(cake_env_t *env, cake_gate_t *gate);
 void cake__sim_gate_destroy(cake_env_t *env, cake_gate_t *gate);
 int cake__sim_lane_open(cake_env_t *env, const char *name, cake_lane_t **lane);
+void cake__sim_lanes_crash(cake__simenv_t *env);
 void cake__sim_lane_submit(cake_lane_t *lane, cake_work_t *work);
 void cake__sim_lane_run(cake_lane_t *lane, cake_work_t *work);
 void cake__sim_lane_close(cake_lane_t *lane, cake_event_fn closed, void *arg);
