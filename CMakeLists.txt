@@ -196,7 +196,7 @@ cake_module(resp/modes/strong SEES protocol commands scripts blocking session)
 cake_module(resp/modes/consistent/formats SEES commands session)
 cake_module(resp/modes/consistent/leader SEES protocol commands scripts acl blocking session formats)
 cake_module(resp/modes/consistent/shards SEES protocol session formats leader)
-cake_module(resp/modes/consistent/routing SEES protocol commands acl formats leader shards)
+cake_module(resp/modes/consistent/routing SEES protocol commands scripts acl formats leader shards)
 cake_module(resp/modes/consistent/control SEES protocol session formats leader shards routing)
 cake_module(resp/modes/consistent/node SEES protocol commands scripts acl blocking session formats leader shards routing
             control)

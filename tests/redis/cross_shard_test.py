@@ -1,4 +1,5 @@
 """Compares a sharded database with an unsharded one on real processes. The simulator covers the faults."""
+import hashlib
 import pathlib
 import random
 import sys
@@ -122,22 +123,24 @@ def has_reached_limit(reply):
     return any(text in str(reply) for text in ("nothing was written", "has not run", "may not have run"))
 
 
-def run_long_script(client, script):
+def run_long_command(client, *command):
     """A busy machine can exceed the time limit for the calls of a script, which is not a setting."""
     for _ in range(5):
-        if not has_reached_limit(reply := client("EVAL", script, 0)):
+        reply = client(*command)
+        if not any(text in str(reply) for text in ("has not finished its work", "has not run")):
             break
     return reply
 
 
 def test_scripts_cover_databases_and_fail_as_a_whole(cluster):
     client, plain = open_clients(start_cluster(cluster)[0])
-    size = run_long_script(client, "for i = 1, 8000 do redis.call('SET', 'k' .. i, i) end return redis.call('DBSIZE')")
+    fill = "for i = 1, 8000 do redis.call('SET', 'k' .. i, i) end return redis.call('DBSIZE')"
+    size = run_long_command(client, "EVAL", fill, 0)
     assert size == 8000, size
     scan = """local cursor, count = '0', 0
               repeat local page = redis.call('SCAN', cursor, 'COUNT', 1000) cursor, count = page[1], count + #page[2]
               until cursor == '0' return {count, #redis.call('KEYS', 'k799*'), #redis.call('RANDOMKEY') > 1}"""
-    assert run_long_script(client, scan) == [8000, 11, 1]
+    assert run_long_command(client, "EVAL", scan, 0) == [8000, 11, 1]
     error = str(client("EVAL", "for i = 1, 1000000 do redis.call('SET', 'k' .. i, 0) end", 0))
     # A slow machine reaches a timeout before the limit on writes. The script must have no effect in either case.
     assert has_reached_limit(error), error
@@ -147,6 +150,36 @@ def test_scripts_cover_databases_and_fail_as_a_whole(cluster):
         1, b"OK", b"OK", 1]
     assert plain("GET", "k1") == b"1"
     assert client("EVAL", "redis.call('FLUSHALL') return redis.call('DBSIZE')", 1, "k2") == 0 == plain("DBSIZE")
+
+
+def count_exclusive_runs(node, script):
+    sample = f'datacake_shards_exclusive_runs_total{{script="{hashlib.sha1(script.encode()).hexdigest()}"}} '
+    lines = node.ask("GET", "/metrics").body.decode().splitlines()
+    return sum(int(line.removeprefix(sample)) for line in lines if line.startswith(sample))
+
+
+def test_exclusive_runs_have_the_results_of_an_unsharded_database(cluster):
+    node, draws = start_cluster(cluster)[0], Draws(2)
+    sharded, plain = open_clients(node)
+    script = "for i = 1, 20 do redis.call('EXISTS', i .. tostring(os.clock())) end " + SCRIPT
+    for _ in range(60):
+        command = ["EVAL", script, 0, *(draws.command() for _ in range(12))]
+        assert str(run_long_command(sharded, *command)) == str(plain(*command)), command[3:]
+    assert dump_database(sharded) == dump_database(plain)
+    assert count_exclusive_runs(node, script) >= 60
+
+
+def test_doctor_names_a_script_that_stops_the_shards(cluster):
+    nodes = start_cluster(cluster)
+    client = Client(nodes[0])
+    assert client("MSET", *(word for number in range(1500) for word in (f"k{number}", 1))) == b"OK"
+    script = """local cursor, count = '0', 0
+                repeat local page = redis.call('SCAN', cursor, 'MATCH', 'k1??') cursor = page[1]
+                    for _, key in ipairs(page[2]) do count = count + redis.call('DEL', key) end
+                until cursor == '0' return count"""
+    assert run_long_command(client, "EVAL", script, 0) == 100 and client("DBSIZE") == 1400
+    assert count_exclusive_runs(nodes[0], script) > 0
+    assert f"The script {hashlib.sha1(script.encode()).hexdigest()} has had" in nodes[1].run("doctor").out.decode()
 
 
 def test_swapdb_exchanges_a_sharded_and_an_unsharded_database(cluster):

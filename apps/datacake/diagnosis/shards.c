@@ -3,6 +3,7 @@
 #include "diagnosis/checks.h"
 
 #define OLD_LOCK_MS        10000
+#define RECENT_STOP_MS     3600000
 #define IMBALANCE_FACTOR   2
 #define IMBALANCE_MIN_SIZE (64 << 20) /* The sizes of smaller shards differ by chance, and do no harm. */
 
@@ -57,12 +58,32 @@ static void check_sizes(const json_t *shards, findings_t *findings)
             number_of(largest, "number"), phrase_bytes(bytes).text, phrase_bytes(total / count).text);
 }
 
+static void check_stops(const survey_node_t *node, findings_t *findings)
+{
+    const json_t *stops = json_object_get(survey_section(node, "redis"), "exclusive_runs"), *stop;
+    node_set_t nodes = {0};
+    size_t i;
+    node_set_add(&nodes, node->member.node_id);
+    json_array_foreach(stops, i, stop)
+    {
+        if (number_of(stop, "age_ms") < RECENT_STOP_MS)
+            findings_add(findings, "script_stops_shards", SEVERITY_ADVICE, nodes,
+                         "The script %s has had %s through node %u, which stopped all shards for %lld ms in total.\n"
+                         "Such a script needs many replies of other shards one after another. Divide its work, or "
+                         "give its keys the same hash tag.",
+                         text_of(stop, "script"), phrase_count(number_of(stop, "runs"), "exclusive run").text,
+                         node->member.node_id, number_of(stop, "duration_ms"));
+    }
+}
+
 void check_shards(const survey_t *survey, findings_t *findings)
 {
     const json_t *layout = survey_section(survey->local, "shards"), *shards = json_object_get(layout, "shards");
     const long long misplaced = number_of(layout, "misplaced_buckets");
     for (size_t i = 0; i < json_array_size(shards); i++)
         check_shard(json_array_get(shards, i), findings);
+    SURVEY_FOR_EACH(node, survey)
+    check_stops(node, findings);
     if (misplaced == 0)
         check_sizes(shards, findings);
     if (is_so(layout, "paused") && misplaced == 0)

@@ -103,6 +103,25 @@ int cake_redis_stats(cake_redis_t *redis, cake_redis_stats_t *out)
 
 typedef struct {
     const cake__resp_server_t *server;
+    cake__stops_t *stops;
+} stops_request_t;
+
+static int copy_stops(void *arg)
+{
+    const stops_request_t *request = arg;
+    memcpy(request->stops->entries, request->server->consistent.sharding.stops, sizeof request->stops->entries);
+    request->stops->now_ns = cake__now_ns(request->server->store->env);
+    return 0;
+}
+
+int cake__redis_stops(cake_redis_t *redis, cake__stops_t *out)
+{
+    stops_request_t request = {(cake__resp_server_t *)redis, out};
+    return cake__store_run(request.server->store, copy_stops, &request);
+}
+
+typedef struct {
+    const cake__resp_server_t *server;
     cake_redis_command_stats_fn fn;
     void *arg;
 } command_stats_request_t;

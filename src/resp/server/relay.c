@@ -1,6 +1,7 @@
 #include "resp/server/relay.h"
 
 #include "resp/modes/consistent/control/control.h"
+#include "resp/modes/consistent/routing/route.h"
 #include "resp/modes/consistent/routing/wakeups.h"
 #include "resp/modes/consistent/shards/announce.h"
 #include "resp/server/server.h"
@@ -260,6 +261,11 @@ static void on_wakeups(cake_rpc_call_t *call, void *server)
     cake__wakeups_serve(call, &((cake__resp_server_t *)server)->consistent);
 }
 
+static void on_dialog(cake_rpc_call_t *call, void *server)
+{
+    cake__routes_serve_dialog(call, &((cake__resp_server_t *)server)->consistent);
+}
+
 static void on_samples(cake_rpc_call_t *call, void *server)
 {
     cake__control_serve_samples(call, &((cake__resp_server_t *)server)->consistent);
@@ -275,6 +281,7 @@ int cake__relay_start(cake__resp_server_t *server)
                                                 {"inquire", on_busy_inquiry, 0},
                                                 {"moved", on_move, 0},
                                                 {"wake", on_wakeups, 0},
+                                                {CAKE__DIALOG_METHOD, on_dialog, 0},
                                                 {"samples", on_samples, 0}};
     const cake_rpc_service_t service = {CAKE__RESP_SERVICE, methods, CAKE_COUNT_OF(methods), server, on_removed};
     int err = cake_node_add_service(server->store->node, &service);

@@ -5,10 +5,11 @@
 
 #include <stdio.h>
 
-#define REPLACE_AFTER_NS (300 * CAKE__SECOND_NS) /* By default, the shard of a lost node stays for this long. */
-#define SETTLING_NS      (120 * CAKE__SECOND_NS)
-#define EXAGGERATION     64u
-#define MOVING_MESSAGES  2000u /* The moves of a shard send at most this many messages, one after the other. */
+#define REPLACE_AFTER_NS     (300 * CAKE__SECOND_NS) /* By default, the shard of a lost node stays for this long. */
+#define SETTLING_NS          (120 * CAKE__SECOND_NS)
+#define EXCLUSIVE_LATENCY_NS (10 * CAKE_NS_PER_MS) /* On slower links, an exclusive run can exceed its time. */
+#define EXAGGERATION         64u
+#define MOVING_MESSAGES      2000u /* The moves of a shard send at most this many messages, one after the other. */
 
 static uint32_t draw_below(const cake__consistent_run_t *run, uint64_t bound)
 {
@@ -115,10 +116,36 @@ static void continue_rolling_restart(cake__consistent_run_t *run, cake__trial_no
 
 /* ---- Clients ----------------------------------------------------------------------------------------------------- */
 
+/* Returns NULL if the node serves no Redis port. */
+static cake__sharding_t *sharding_of(const cake__consistent_run_t *run, const cake__trial_node_t *node)
+{
+    cake__resp_server_t *port = node->state == CAKE__IS_UP ? run->ports[node->id - 1] : NULL;
+    return port == NULL ? NULL : &port->consistent.sharding;
+}
+
+/* The programs are too short for an exclusive run, so in every fourth seed, their first report leads to one. That rule
+ * pauses while such runs are waiting, because all units with a host together would overload the shards. */
+static void provoke_exclusive_runs(const cake__consistent_run_t *run)
+{
+    bool is_pausing = run->trial->seed % 4 != 0 || run->trial->plan.latency_max_ns > EXCLUSIVE_LATENCY_NS;
+    CAKE__MEMBERS_FOR_EACH(node, run->trial)
+    {
+        const cake__sharding_t *sharding = sharding_of(run, node);
+        is_pausing |= sharding != NULL && sharding->exclusive_route != NULL;
+    }
+    CAKE__MEMBERS_FOR_EACH(node, run->trial)
+    {
+        cake__sharding_t *sharding = sharding_of(run, node);
+        if (sharding != NULL)
+            sharding->poor_rounds_max = is_pausing ? CAKE__POOR_ROUNDS : 0;
+    }
+}
+
 void cake__sharded_step(cake__consistent_run_t *run, cake__trial_node_t *node)
 {
     /* The clients are too slow to make the planner gather or spread buckets, so half of the runs exaggerate them. */
     run->ports[node->id - 1]->consistent.sharding.sampler.exaggeration = run->sharded->salt % 2 * EXAGGERATION;
+    provoke_exclusive_runs(run);
     cake__check_owners(run);
     if (run->sharded->uses_api && run->bursts_left > 0 && cake__may_send_more(run) && draw_below(run, 3) == 0)
         cake__send_api_request(run, node);

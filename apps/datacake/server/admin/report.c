@@ -6,6 +6,7 @@
 #include "conversion/private_port.h"
 #include "conversion/record.h"
 #include "diagnosis/findings.h"
+#include "resp/modes/consistent/shards/for_server.h"
 #include "server/admin/diagnosis.h"
 #include "server/http/health.h"
 #include "server/admin/settings_change.h"
@@ -209,13 +210,28 @@ static json_t *report_configuration(const http_options_t *options)
     return report;
 }
 
+static json_t *report_stops(cake_redis_t *redis)
+{
+    cake__stops_t stops = {0};
+    json_t *report = json_array();
+    (void)cake__redis_stops(redis, &stops);
+    for (const cake__stop_t *stop = stops.entries; stop < stops.entries + CAKE__STOPS; stop++) {
+        if (stop->runs > 0)
+            json_array_append_new(report,
+                                  json_pack("{s:s,s:I,s:I,s:I}", "script", stop->name, "runs", (json_int_t)stop->runs,
+                                            "duration_ms", (json_int_t)(stop->duration_ns / CAKE_NS_PER_MS), "age_ms",
+                                            (json_int_t)((stops.now_ns - stop->latest_ns) / CAKE_NS_PER_MS)));
+    }
+    return report;
+}
+
 static json_t *report_redis(cake_redis_t *redis)
 {
     cake_redis_stats_t stats = CAKE_REDIS_STATS_INIT;
     if (cake_redis_stats(redis, &stats) != 0)
         return NULL;
-    return json_pack("{s:b,s:b}", "is_leaderless", stats.is_leaderless != 0, "rejects_databases",
-                     stats.misconfigured_dbs != 0);
+    return json_pack("{s:b,s:b,s:o}", "is_leaderless", stats.is_leaderless != 0, "rejects_databases",
+                     stats.misconfigured_dbs != 0, "exclusive_runs", report_stops(redis));
 }
 
 /* A node knows the backups of all nodes with the same location. Without a backup, the age is that of the schedule. */

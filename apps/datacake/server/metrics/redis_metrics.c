@@ -3,11 +3,15 @@
 
 #include "server/metrics/exposition.h"
 
+#include "resp/modes/consistent/shards/for_server.h"
+
 #include <stdio.h>
 
 #define COMMAND_CALLS   "datacake_redis_command_calls_total"
 #define COMMAND_ERRORS  "datacake_redis_command_errors_total"
 #define COMMAND_SECONDS "datacake_redis_command_seconds_total"
+#define STOP_RUNS       "datacake_shards_exclusive_runs_total"
+#define STOP_SECONDS    "datacake_shards_exclusive_seconds_total"
 
 static void write_totals(text_t *text, const cake_redis_stats_t *stats)
 {
@@ -98,6 +102,25 @@ static void write_commands(text_t *text, cake_redis_t *redis)
     expose_collected(text, &samples.seconds);
 }
 
+static void write_stops(text_t *text, cake_redis_t *redis)
+{
+    cake__stops_t stops = {0};
+    text_t runs = {0}, seconds = {0};
+    (void)cake__redis_stops(redis, &stops); /* A closing port reports no runs. */
+    for (const cake__stop_t *stop = stops.entries; stop < stops.entries + CAKE__STOPS; stop++) {
+        char labels[sizeof stop->name + sizeof "script=''"];
+        if (stop->runs == 0)
+            continue;
+        (void)snprintf(labels, sizeof labels, "script=\"%s\"", stop->name);
+        expose_sample(&runs, STOP_RUNS, labels, (double)stop->runs);
+        expose_sample(&seconds, STOP_SECONDS, labels, (double)stop->duration_ns / 1e9);
+    }
+    expose_family(text, STOP_RUNS, "Exclusive runs of a script through this node, each of which stops all shards.");
+    expose_collected(text, &runs);
+    expose_family(text, STOP_SECONDS, "Time for which the exclusive runs of a script have stopped all shards.");
+    expose_collected(text, &seconds);
+}
+
 /* Every node has the whole layout, so the metrics are totals. Labels would give a series for each node and shard. */
 static void write_shards(const cake_redis_layout_t *layout, void *text)
 {
@@ -139,6 +162,7 @@ void redis_metrics_write(cake_redis_t *redis, text_t *text)
     if (cake_redis_stats(redis, &stats) != 0)
         return;
     write_totals(text, &stats);
+    write_stops(text, redis);
     write_commands(text, redis);
     (void)cake_redis_get_layout(redis, write_shards, text); /* A closing port reports no shards. */
     expose_histogram_family(text, latency, "Latency of Redis commands, including commits and replication.");

@@ -87,15 +87,6 @@ static void guesses_resume_when_a_shard_has_a_leader_again(void **state)
     test_close(&fixture.site.test);
 }
 
-static void a_script_that_never_repeats_its_calls_fails_early(void **state)
-{
-    fixture_t fixture;
-    open_fixture(&fixture);
-    assert_script(&fixture, "R('INCR',own) R('SET',far,os.clock())", "-ERR the script sends other commands to ;");
-    assert_script(&fixture, "return R('EXISTS',own,far)", ":0;");
-    close_fixture(&fixture);
-}
-
 static void a_command_moves_only_the_members_that_it_needs(void **state)
 {
     fixture_t fixture;
@@ -671,26 +662,6 @@ static void a_full_shard_rejects_the_whole_script(void **state)
     close_fixture(&fixture);
 }
 
-/* Each step of the script depends on a reply, so no run is long enough for a worker. */
-static void a_script_can_be_killed_between_its_rounds(void **state)
-{
-    fixture_t fixture;
-    open_fixture(&fixture);
-    const cake__consistent_t *consistent = consistent_of(&fixture.site, 1);
-    assert_script(&fixture, "for i=1,300 do R('SET',i,i+1) end return 1", ":1;");
-    move_nodes_apart(&fixture.site);
-    test_pipeline_t *pipeline = start_script(&fixture, "R('INCR',own) local k=1 while k do k=R('GET',k) end");
-    await_transcript(&fixture, pipeline);
-    assert_false(cake__routes_kill(consistent, false, "-ERR killed\r\n"));
-    while (pipeline->route->hosting.rounds < 30)
-        wait_ms(&fixture.site.test, 1);
-    assert_false(cake__routes_kill(consistent, true, "-ERR killed\r\n"));
-    assert_true(cake__routes_kill(consistent, false, "-ERR killed\r\n"));
-    finish(&fixture, pipeline, "-ERR killed;");
-    assert_script(&fixture, "return R('EXISTS',own)", ":0;");
-    close_fixture(&fixture);
-}
-
 static void a_script_that_alternates_between_keys_needs_little_memory(void **state)
 {
     fixture_t fixture;
@@ -738,7 +709,6 @@ int main(void)
         cmocka_unit_test(a_long_script_guesses_on_a_worker),
         cmocka_unit_test(a_guess_on_a_worker_has_a_budget),
         cmocka_unit_test(guesses_resume_when_a_shard_has_a_leader_again),
-        cmocka_unit_test(a_script_that_never_repeats_its_calls_fails_early),
         cmocka_unit_test(a_command_moves_only_the_members_that_it_needs),
         cmocka_unit_test(moves_on_the_same_keys_share_their_rounds),
         cmocka_unit_test(a_move_to_another_type_changes_nothing),
@@ -770,7 +740,6 @@ int main(void)
         cmocka_unit_test(a_lock_that_stays_is_not_blamed_on_the_script),
         cmocka_unit_test(a_long_wait_for_a_lock_is_not_blamed_on_the_script),
         cmocka_unit_test(a_full_shard_rejects_the_whole_script),
-        cmocka_unit_test(a_script_can_be_killed_between_its_rounds),
         cmocka_unit_test(a_script_that_alternates_between_keys_needs_little_memory),
         cmocka_unit_test(an_older_node_and_the_cluster_port_still_reply_crossslot),
         cmocka_unit_test(a_node_that_is_down_with_an_unknown_version_causes_no_error),

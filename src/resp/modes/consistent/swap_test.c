@@ -112,6 +112,17 @@ static void many_swaps_share_a_round(void **state)
     test_close(&fixture.site.test);
 }
 
+static void an_exclusive_run_swaps_databases(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    consistent_of(&fixture.site, 1)->sharding.poor_rounds_max = 0;
+    assert_script(&fixture, "R('APPEND',far,'x') R('SWAPDB',0,1) return R('APPEND',far,'y')", ":2;");
+    assert_int_equal(consistent_of(&fixture.site, 1)->sharding.stops[0].runs, 2);
+    assert_values(&fixture, "*2*2$1c$2dy*2$1a$2bx;");
+    test_close(&fixture.site.test);
+}
+
 static void a_failed_swap_changes_nothing(void **state)
 {
     fixture_t fixture;
@@ -428,6 +439,7 @@ int main(void)
         cmocka_unit_test(the_buckets_return_to_their_shards_after_a_swap),
         cmocka_unit_test(later_commands_of_the_unit_see_the_swap),
         cmocka_unit_test(many_swaps_share_a_round),
+        cmocka_unit_test(an_exclusive_run_swaps_databases),
         cmocka_unit_test(a_failed_swap_changes_nothing),
         cmocka_unit_test(swapped_keys_are_newer_than_all_shards_were),
         cmocka_unit_test(a_prepared_shard_neither_deletes_nor_lacks_buckets),

@@ -42,7 +42,7 @@ bool cake__envelope_decode(cake_slice_t bytes, cake__envelope_t *out)
     cake__reader_t reader = cake__reader(bytes.data, bytes.len);
     const bool is_envelope = cake__get_varint(&reader) == CAKE__ITEM_ENVELOPE;
     out->verb = (cake__shard_verb_t)cake__get_at_most(&reader, CAKE__VERBS - 1);
-    out->flags = (unsigned)cake__get_at_most(&reader, 2 * CAKE__AWAITS_WAKEUP - 1);
+    out->flags = (unsigned)cake__get_at_most(&reader, 2 * CAKE__IS_EXCLUSIVE - 1);
     out->db = (unsigned)cake__get_at_most(&reader, CAKE_REDIS_DBS_MAX - 1);
     out->peer = (uint16_t)cake__get_at_most(&reader, UINT16_MAX);
     out->id = cake__get_varint(&reader);

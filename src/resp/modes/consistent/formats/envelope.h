@@ -99,6 +99,9 @@ typedef enum cake__envelope_flag {
     CAKE__SWAPS = 1 << 17,      /* The vote covers a SWAPDB, and the encoding includes new_version and new_owners. */
 
     CAKE__AWAITS_WAKEUP = 1 << 18, /* The sender does not poll a queue. The flag needs CAKE__FEATURE_WAKEUPS. */
+    /* A dialog (dialog.h) replaces the transcript of DECIDE, or the calls of PREPARE. The flag needs
+     * CAKE__FEATURE_EXCLUSIVE_RUNS. */
+    CAKE__IS_EXCLUSIVE = 1 << 19,
 } cake__envelope_flag_t;
 
 #define CAKE__SHORT_REPLY_MAX  (256u << 10)

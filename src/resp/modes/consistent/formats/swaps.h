@@ -27,6 +27,14 @@ static inline void cake__swaps_add(cake__swaps_t *swaps, unsigned first, unsigne
     swaps->dbs |= 1u << first | 1u << second;
 }
 
+static inline bool cake__swaps_are_equal(const cake__swaps_t *swaps, const cake__swaps_t *other)
+{
+    bool are_equal = swaps->dbs == other->dbs;
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
+        are_equal &= cake__swaps_origin(swaps, db) == cake__swaps_origin(other, db);
+    return are_equal;
+}
+
 /* Appends the maps of the swapped databases as they are after the swaps. */
 void cake__swaps_encode_owners(const cake__swaps_t *swaps, const cake__bucket_maps_t *maps, cake__buf_t *out);
 /* Returns the swaps that the newest maps show, and that the shard with the other maps has missed. */

@@ -1,8 +1,8 @@
 /* transcript.h: the messages of a unit that runs across shards. docs/internals/sharding.md has the protocol.
  *
- * One shard is the *host* of the unit, and runs it. Each use of a key of another shard is a *remote call*. The host
- * cannot wait for a result, so it lists its calls in a *report*. The client's node has the owners run those calls, and
- * gives the host a *transcript* for its next run.
+ * One shard is the *host* of the unit, and runs it. Each use of a key of another shard is a *remote call*. Outside
+ * an exclusive run (dialog.h), the host cannot wait for a result, so it lists its calls in a *report*. The client's
+ * node has the owners run those calls, and gives the host a *transcript* for its next run.
  *
  *      call         a string with: u8 kind | u8 database | key as a string | arguments
  *      report       varints: the members of cake__host_report_t | call, call, ...
@@ -18,8 +18,8 @@
 
 #include "resp/modes/consistent/formats/item.h"
 
-#define CAKE__REMOTE_CALLS_MAX 100000u      /* A unit makes at most this many calls. */
-#define CAKE__REMOTE_BYTES_MAX (128u << 20) /* Its calls have at most this many bytes, and so have its results. */
+/* The calls of a unit have at most this many bytes, and so have the results in a transcript. */
+#define CAKE__REMOTE_BYTES_MAX (128u << 20)
 
 typedef enum cake__transcript_state {
     CAKE__TRANSCRIPT_DOUBTED, /* The results may be outdated, and serve only for guesses. */

@@ -528,6 +528,8 @@ void cake__guard_begin_unit(cake__runner_t *runner)
     cake__buf_reuse(&invocation->keys);
     runner->context.event_alias =
         aliases[invocation->envelope.event_alias < CAKE_COUNT_OF(aliases) ? invocation->envelope.event_alias : 0];
+    if (cake__is_exclusive(&runner->shard_state))
+        (void)cake__dialog_open(runner);
 }
 
 bool cake__guard_is_veto(const cake__runner_t *runner, cake_slice_t reply)
@@ -599,6 +601,7 @@ int cake__guard_end_unit(cake__runner_t *runner, bool is_vetoed)
     const cake__shard_verb_t verb = invocation->envelope.verb;
     if (runner->shard_state.host.is_active)
         cake__host_end_unit(runner);
+    cake__buf_reuse(&runner->shard_state.dialog.answer);
     uint32_t swapped_dbs = 0;
     if (invocation->swaps.dbs != 0) {
         cake__swap_check_lineages(runner);

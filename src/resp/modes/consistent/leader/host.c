@@ -14,8 +14,8 @@
 #define BYTES_PER_OPERATION 1024u
 
 #define TOO_MANY_CALLS                                                                                                 \
-    "the command, script or transaction uses keys of other shards more than 100000 times, or sends them more than "    \
-    "128 MiB; nothing was written. Divide the work, or give the keys the same hash tag"
+    "the command, script or transaction sends more than 128 MiB to other shards; nothing was written. Divide the "     \
+    "work, or give the keys the same hash tag"
 
 /* The results of the calls with the same bytes form a list, whose first element has the last three members. */
 typedef struct cake__prediction {
@@ -114,7 +114,7 @@ static bool has_room_for_call(cake__runner_t *runner)
     const cake__host_run_t *host = cake__host_of(runner);
     cake__txn_t *txn = &runner->context.txn;
     cake__txn_fail(txn, host->call.err);
-    if (host->call_count >= CAKE__REMOTE_CALLS_MAX || host->calls.len + host->call.len > CAKE__REMOTE_BYTES_MAX)
+    if (host->calls.len + host->call.len > CAKE__REMOTE_BYTES_MAX)
         cake__txn_refuse(txn, TOO_MANY_CALLS);
     if (host->diverged_count != 0 && host->call_count >= 2 * host->diverged_count + GUESSED_CALLS)
         cake__txn_fail(txn, CAKE_EBUSY);
@@ -163,6 +163,16 @@ static void widen_sandbox(cake__runner_t *runner, cake_slice_t result)
     }
 }
 
+/* The owner gets the call as a string, as in a report. */
+static cake_slice_t await_result(cake__runner_t *runner, size_t call_at)
+{
+    const cake__buf_t *calls = &cake__host_of(runner)->calls, *answer = &runner->shard_state.dialog.answer;
+    if (runner->context.txn.err != 0 ||
+        !cake__dialog_send(runner, CAKE__PIECE_COMPLETE, cake__slice(calls->data + call_at, calls->len - call_at)))
+        return cake__slice(NULL, 0);
+    return answer->len > 0 ? cake__buf_slice(answer) : cake__slice("", 0);
+}
+
 cake_slice_t cake__host_call(cake__runner_t *runner)
 {
     cake__host_run_t *host = cake__host_of(runner);
@@ -170,11 +180,14 @@ cake_slice_t cake__host_call(cake__runner_t *runner)
     cake_slice_t result = {NULL, 0};
     if (has_room_for_call(runner)) {
         cake__reader_t next = host->unmatched;
+        const size_t call_at = host->calls.len;
         cake__put_string(&host->calls, call);
         cake__txn_fail(&runner->context.txn, host->calls.err);
         host->call_count++;
-        if (host->diverged_count == 0 && is_confirmed(host) &&
-            cake__slice_equal(cake__get_string(&next, SIZE_MAX), call)) {
+        if (cake__is_exclusive(&runner->shard_state)) {
+            result = await_result(runner, call_at);
+        } else if (host->diverged_count == 0 && is_confirmed(host) &&
+                   cake__slice_equal(cake__get_string(&next, SIZE_MAX), call)) {
             result = cake__get_string(&next, SIZE_MAX);
             host->unmatched = next;
             cake__txn_fail(&runner->context.txn, next.err);
@@ -395,6 +408,8 @@ bool cake__host_admit_database(cake__runner_t *runner, cake__resp_call_t *call)
     call->substitute = run_on_all_shards;
     cake__reader_t unmatched = cake__host_of(runner)->unmatched;
     cake__remote_call_t next;
+    if (cake__is_exclusive(&runner->shard_state))
+        return true;
     return cake__host_of(runner)->diverged_count == 0 &&
            runner->shard_state.invocation.envelope.verb == CAKE__VERB_DECIDE &&
            cake__remote_call_read(&unmatched, &next) && next.kind == CAKE__REMOTE_DATABASE &&
@@ -402,6 +417,13 @@ bool cake__host_admit_database(cake__runner_t *runner, cake__resp_call_t *call)
 }
 
 /* ---- Units ------------------------------------------------------------------------------------------------------- */
+
+static void note_transcript_state(cake__runner_t *runner, cake__transcript_state_t state)
+{
+    if (state == CAKE__TRANSCRIPT_NEWER && runner->knows_time &&
+        (runner->shard_state.invocation.envelope.flags & CAKE__HAS_LEAST_TIME) != 0)
+        runner->shard_state.invocation.verdict.notes |= CAKE__HAS_NEWER_KEYS;
+}
 
 void cake__host_begin_unit(cake__runner_t *runner)
 {
@@ -411,9 +433,7 @@ void cake__host_begin_unit(cake__runner_t *runner)
     host->report = (cake__host_report_t){.clock_ms = runner->context.txn.now_ms};
     host->call_count = host->diverged_count = host->cutoff_ns = 0;
     host->is_killed = host->had_copies = host->has_local_use = false;
-    if (transcript_state(host) == CAKE__TRANSCRIPT_NEWER && runner->knows_time &&
-        (runner->shard_state.invocation.envelope.flags & CAKE__HAS_LEAST_TIME) != 0)
-        runner->shard_state.invocation.verdict.notes |= CAKE__HAS_NEWER_KEYS;
+    note_transcript_state(runner, transcript_state(host));
 }
 
 static void add_bucket(cake__buf_t *buckets, cake_slice_t key)
@@ -482,6 +502,19 @@ static bool awaits_worker(const cake__runner_t *runner)
            (runner->context.txn.err == CAKE__PAUSED || cake__needs_script_thread(&runner->session));
 }
 
+/* Even an error waits for the prepares, because only they prove that the results have come from the true leaders. */
+static void await_prepares(cake__runner_t *runner)
+{
+    const cake__dialog_t *dialog = &runner->shard_state.dialog;
+    if (cake__runner_has_refused(runner) || cake__host_of(runner)->is_killed ||
+        runner->context.txn.err == CAKE__PAUSED || !cake__dialog_send(runner, CAKE__PIECE_FINAL, cake__slice(NULL, 0)))
+        return;
+    if (dialog->answer_kind == CAKE__PIECE_FINAL && dialog->answer.len == 1)
+        note_transcript_state(runner, dialog->answer.data[0]);
+    else
+        (void)cake__refuse(runner, CAKE__REFUSED_FAILED);
+}
+
 void cake__host_end_unit(cake__runner_t *runner)
 {
     cake__host_run_t *host = cake__host_of(runner);
@@ -492,7 +525,10 @@ void cake__host_end_unit(cake__runner_t *runner)
     host->report.has_matched = host->diverged_count == 0 && cake__reader_done(&host->unmatched);
     host->report.has_writes |= cake__runner_has_written(runner) || runner->context.messages.len > 0;
     host->report.needs_locks = txn->err != 0 && host->diverged_count == 0 && host->cutoff_ns != 0;
+    if (cake__is_exclusive(&runner->shard_state))
+        await_prepares(runner);
     const bool is_final = cake__runner_has_refused(runner) || host->is_killed ||
+                          cake__is_exclusive(&runner->shard_state) ||
                           (txn->err != 0 ? host->cutoff_ns == 0 || awaits_worker(runner) : may_commit(runner));
     if (!is_final)
         report_calls(runner);

@@ -13,7 +13,9 @@
  * and not their number.
  *
  * Guessed results may be wrong, and probed results may belong to different moments. A run on such results is therefore
- * confined to a *sandbox* of little time and work, and its failure is never final. Only locks grant the full limits. */
+ * confined to a *sandbox* of little time and work, and its failure is never final. Only locks grant the full limits.
+ *
+ * In an exclusive run (dialog.h), the host waits for the true result of each call, and never guesses. */
 #ifndef CAKE_RESP_MODES_CONSISTENT_LEADER_HOST_H
 #define CAKE_RESP_MODES_CONSISTENT_LEADER_HOST_H
 
@@ -83,7 +85,8 @@ void cake__host_admit(struct cake__runner *runner, cake__resp_call_t *call, bool
 bool cake__host_admit_database(struct cake__runner *runner, cake__resp_call_t *call);
 /* Returns whether a watched key of another shard has changed. */
 cake__change_verdict_t cake__host_check_watch(struct cake__runner *runner, const cake__key_read_t *watch);
-/* Makes the call that is in host->call. The data of the result is NULL if the host cannot even guess it. */
+/* Makes the call that is in host->call. The result is valid until the next call, and its data is NULL if the host
+ * cannot even guess it. */
 cake_slice_t cake__host_call(struct cake__runner *runner);
 /* Runs a command on the owner of its only key, which may be the host. Returns false if the reply is invented. */
 bool cake__host_run_step(cake__resp_call_t *step);

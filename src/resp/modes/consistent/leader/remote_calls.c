@@ -245,6 +245,27 @@ static bool run_calls(cake__runner_t *runner, cake_slice_t calls)
     return has_writes;
 }
 
+/* Runs the calls of a dialog until the order to prepare. */
+static void serve_host(cake__runner_t *runner)
+{
+    cake__txn_t *txn = &runner->context.txn;
+    const cake__dialog_t *dialog = &runner->shard_state.dialog;
+    cake__buf_t *out = &runner->session.out, result = {.alloc = out->alloc, .max = out->max};
+    while (txn->err == 0 && out->err == 0 && dialog->answer_kind != CAKE__PIECE_FINAL) {
+        cake__reader_t reader = cake__reader(dialog->answer.data, dialog->answer.len);
+        cake__remote_call_t call;
+        if (cake__remote_call_read(&reader, &call))
+            (void)run_call(runner, &call, &result);
+        else
+            cake__txn_fail(txn, CAKE_EPARSE);
+        out->err = result.err;
+        if (txn->err == 0 && out->err == 0)
+            (void)cake__dialog_send(runner, CAKE__PIECE_COMPLETE, cake__buf_slice(&result));
+        cake__buf_reuse(&result);
+    }
+    cake__buf_free(&result);
+}
+
 /* A script that has begun to write on the host must not fail halfway, so a full shard rejects all calls or none. */
 void cake__remote_calls_run(cake__runner_t *runner, cake_slice_t calls)
 {
@@ -254,6 +275,8 @@ void cake__remote_calls_run(cake__runner_t *runner, cake_slice_t calls)
     const uint64_t bytes = cake__dataset_bytes(runner->direct.dataset);
     runner->direct.is_full = false;
     cake__put_u8(out, '+');
+    if (cake__is_exclusive(&runner->shard_state))
+        serve_host(runner);
     const bool has_writes = run_calls(runner, calls);
     const bool has_grown = txn->err == 0 && out->err == 0 && cake__dataset_bytes(runner->direct.dataset) > bytes;
     if (has_grown && runner->direct.full_disk != NULL) {

@@ -234,9 +234,9 @@ static bool attempt_commands(cake__runner_t *runner, const cake__item_t *item, c
     runner->author = item->author;
     if (item->type == CAKE__ITEM_CALLS)
         cake__remote_calls_run(runner, item->body);
-    else if (args == NULL)
+    else if (call.txn->err == 0 && args == NULL)
         run_transaction(runner, item, &call);
-    else
+    else if (call.txn->err == 0)
         run_command(runner, &call);
     cake__listing_drop(&session->caller.listing);
     check_reply_size(runner);
@@ -686,8 +686,9 @@ cake__execution_outcome_t cake__runner_execute(cake__runner_t *runner, const cak
     cake__dataset_pin(runner->direct.dataset, execution->item);
     const bool hosts = (runner->shard_state.invocation.envelope.flags & CAKE__HOSTS) != 0;
     const size_t bytes = item.body.len + (hosts ? runner->shard_state.host.transcript.len : 0);
-    const bool has_run = (execution->is_on_worker || (runner->work < runner->loop_budget && bytes < LOOP_BYTES)) &&
-                         run_item(runner, execution, &item);
+    const bool suits_loop =
+        runner->work < runner->loop_budget && bytes < LOOP_BYTES && !cake__is_exclusive(&runner->shard_state);
+    const bool has_run = (execution->is_on_worker || suits_loop) && run_item(runner, execution, &item);
     cake__dataset_pin(runner->direct.dataset, cake__slice(NULL, 0));
     cake__shared_time_leave(runner);
     CAKE_ASSERT(!runner->shard_state.invocation.is_open);

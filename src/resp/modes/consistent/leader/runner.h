@@ -117,6 +117,12 @@ static inline bool cake__runner_is_entry_full(const cake__runner_t *runner)
     return runner->direct.effects.bytes.len >= runner->entry_bytes;
 }
 
+/* Large data travels in pieces of this size. */
+static inline size_t cake__runner_piece_bytes(const cake__runner_t *runner)
+{
+    return 8 * runner->loop_budget;
+}
+
 static inline bool cake__runner_has_refused(const cake__runner_t *runner)
 {
     return runner->shard_state.invocation.verdict.refusal != CAKE__ACCEPTED;

@@ -54,6 +54,11 @@ static bool open_item(cake__runner_t *runner, cake__item_t *item)
         ((envelope->verb != CAKE__VERB_RUN && envelope->verb != CAKE__VERB_DECIDE) ||
          item->type > CAKE__ITEM_TRANSACTION || !invocation->may_cross || !take_transcript(&runner->shard_state)))
         return false;
+    if (cake__is_exclusive(&runner->shard_state) &&
+        envelope->verb != ((envelope->flags & CAKE__HOSTS) != 0 ? CAKE__VERB_DECIDE
+                           : invocation->has_calls              ? CAKE__VERB_PREPARE
+                                                                : CAKE__VERBS))
+        return false;
     cake__shared_time_adopt(runner);
     return true;
 }

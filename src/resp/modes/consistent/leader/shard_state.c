@@ -305,7 +305,7 @@ bool cake__shard_state_is_current(const cake__shard_state_t *shard_state, const 
 void cake__shard_state_enter(cake__runner_t *runner, uint64_t term)
 {
     cake__shard_state_t *shard_state = &runner->shard_state;
-    shard_state->piece_bytes = 8 * runner->loop_budget;
+    shard_state->piece_bytes = cake__runner_piece_bytes(runner);
     shard_state->walked_keys = runner->loop_budget / 4;
     cake__claims_expire(&shard_state->claims, runner->context.phase.now_ns);
     if (shard_state->term == term && cake__shard_state_is_current(shard_state, runner->direct.dataset))
@@ -339,7 +339,7 @@ void cake__shard_state_init(cake__shard_state_t *shard_state, const cake_alloc_t
 {
     *shard_state = (cake__shard_state_t){.number = number};
     shard_state->maps.alloc = shard_state->reports.alloc = shard_state->invocation.data.alloc =
-        shard_state->invocation.keys.alloc = alloc;
+        shard_state->invocation.keys.alloc = shard_state->dialog.answer.alloc = alloc;
     shard_state->outflow.deferred.alloc = shard_state->outflow.blocks.alloc = shard_state->outflow.scratch.alloc =
         alloc;
     cake__claims_init(&shard_state->claims, alloc);
@@ -355,4 +355,5 @@ void cake__shard_state_free(cake__shard_state_t *shard_state)
     cake__host_free(&shard_state->host);
     cake__buf_free(&shard_state->invocation.data);
     cake__buf_free(&shard_state->invocation.keys);
+    cake__buf_free(&shard_state->dialog.answer);
 }

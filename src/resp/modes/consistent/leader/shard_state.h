@@ -8,6 +8,7 @@
  *   bucket_sizes.c     the sizes of the buckets          host.h          units that use the keys of other shards
  *   shared_time.c      one time for all shards           waiting.c       the queue for locked keys
  *   transfer.h         renaming a large value in pieces  swapping.c      SWAPDB
+ *   dialog.h           exclusive runs
  *
  * These records of the hidden database are the durable state:
  *
@@ -30,6 +31,7 @@
 #include "resp/modes/consistent/formats/plan.h"
 #include "resp/modes/consistent/formats/swaps.h"
 #include "resp/modes/consistent/leader/claims.h"
+#include "resp/modes/consistent/leader/dialog.h"
 #include "resp/modes/consistent/leader/host.h"
 #include "resp/modes/consistent/leader/recent_versions.h"
 #include "resp/modes/consistent/leader/transfer.h"
@@ -210,6 +212,7 @@ typedef struct cake__shard_state {
     size_t walked_keys; /* One step of a move, a sweep or a census visits at most this many keys. */
     cake__invocation_t invocation;
     cake__host_run_t host;
+    cake__dialog_t dialog;
 } cake__shard_state_t;
 
 static inline bool cake__shard_state_owns(const cake__shard_state_t *shard_state, unsigned db, unsigned bucket)
@@ -221,6 +224,11 @@ static inline bool cake__shard_state_owns(const cake__shard_state_t *shard_state
 static inline bool cake__shard_state_is_swapping(const cake__shard_state_t *shard_state)
 {
     return shard_state->shard_lock != NULL && shard_state->shard_lock->swapped_dbs != 0;
+}
+
+static inline bool cake__is_exclusive(const cake__shard_state_t *shard_state)
+{
+    return (shard_state->invocation.envelope.flags & CAKE__IS_EXCLUSIVE) != 0;
 }
 
 static inline bool cake__move_covers(const cake__move_t *move, unsigned db, unsigned bucket)

@@ -1,7 +1,6 @@
 #include "resp/modes/consistent/node/busy.h"
 
 #include "resp/modes/consistent/node/consistent.h"
-#include "resp/modes/consistent/routing/route.h"
 #include "store/frontend.h"
 
 #define POLL_MS    10u
@@ -24,9 +23,7 @@ typedef struct cake__inquiry {
 
 static bool kill_scripts(const cake__consistent_t *consistent, cake__script_activity_t victim)
 {
-    const bool is_function = victim == CAKE__RUNS_FUNCTION;
-    const char *error = is_function ? "-ERR " CAKE__FUNCTION_KILLED "\r\n" : "-ERR " CAKE__SCRIPT_KILLED "\r\n";
-    bool has_killed = cake__routes_kill(consistent, is_function, error);
+    bool has_killed = false;
     CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
     {
         cake__script_activity_t activity = victim;

@@ -6,22 +6,27 @@
  *
  * A *probe* returns the results of the calls, and neither locks nor logs anything. The transaction never waits while it
  * holds locks, so it cannot deadlock. Its claims (leader/claims.h) pin its keys between the rounds, and keep it from
- * starving. */
+ * starving.
+ *
+ * A round is *poor* if it adds few calls to those that it repeats. A unit with many poor rounds gets an exclusive run
+ * (exclusive_run.h), so that its cost stays linear in its calls. */
 #include <inttypes.h>
 
 #include "group/group.h"
-#include "resp/modes/consistent/routing/coordinator.h"
+#include "resp/modes/consistent/routing/exclusive_run.h"
 #include "resp/modes/consistent/routing/roaming.h"
+#include "resp/modes/consistent/routing/stops.h"
 #include "resp/protocol/reply_reader.h"
 #include "store/frontend.h"
 
-#define WASTED_PREPARES  2u   /* After so many prepares that did not match, only a matching run is prepared. */
-#define OPTIMISTIC_READS 2u   /* After this many conflicts, a read makes writers of its keys wait. */
-#define OPTIMISTIC_PART  8u   /* A read also makes them wait after this fraction of its timeout. */
-#define LOCKING_READS    4u   /* After so many failed validations, a read locks its keys. */
-#define PATIENT_ROUNDS   8u   /* In this round, a script moves to the shard that gets most of its commands. */
-#define BUNDLE_ROUNDS    32u  /* A bundle gives up after this many rounds. */
-#define STALLED_ROUNDS   100u /* A unit fails after so many rounds in which no further call has matched. */
+#define WASTED_PREPARES  2u  /* After so many prepares that did not match, only a matching run is prepared. */
+#define OPTIMISTIC_READS 2u  /* After this many conflicts, a read makes writers of its keys wait. */
+#define OPTIMISTIC_PART  8u  /* A read also makes them wait after this fraction of its timeout. */
+#define LOCKING_READS    4u  /* After so many failed validations, a read locks its keys. */
+#define PATIENT_ROUNDS   8u  /* In this round, a script moves to the shard that gets most of its commands. */
+#define BUNDLE_ROUNDS    32u /* A bundle gives up after this many rounds. */
+#define PAYING_CALLS     4u  /* A round pays if it adds so many calls, and one for each REPEATED_CALLS. */
+#define REPEATED_CALLS   100u
 
 /* The error for a timeout blames the size of a script if the script has run this many rounds without waiting, or has
  * sent this many bytes of commands. If it had to wait in the second half of its time, the error blames the shard. */
@@ -51,7 +56,7 @@ static bool must_pin_reads(const cake__routing_t *route)
            (route->hosting.rounds > 1 && now_ns(route) - route->start_ns >= timeout_ns / OPTIMISTIC_PART);
 }
 
-static void ask_for_pins(cake__route_part_t *part)
+void cake__hosted_ask_for_pins(cake__route_part_t *part)
 {
     part->envelope.flags |= CAKE__RESERVES;
     cake__route_note_claim(part->route, part->shard);
@@ -93,7 +98,7 @@ static void restart(cake__routing_t *route)
     cake__coordinator_start(route);
 }
 
-static void answer_with_error(cake__routing_t *route, cake_slice_t error)
+void cake__hosted_reject(cake__routing_t *route, cake_slice_t error)
 {
     cake__coordinator_abort(route);
     cake__item_result_encode(&(cake__item_result_t){.db = route->item.db}, &route->outcome);
@@ -101,7 +106,7 @@ static void answer_with_error(cake__routing_t *route, cake_slice_t error)
     cake__route_answer(route, 0);
 }
 
-static bool is_overdue(const cake__routing_t *route)
+bool cake__hosted_is_overdue(const cake__routing_t *route)
 {
     return now_ns(route) - route->start_ns >= route->consistent->groups->options.timeout_ms * CAKE_NS_PER_MS;
 }
@@ -115,14 +120,7 @@ static bool has_time_left(cake__routing_t *route)
         cake__coordinator_fail(route, route->decider, CAKE_EBUSY);
         return false;
     }
-    if (rounds - route->hosting.advanced_rounds >= STALLED_ROUNDS) {
-        answer_with_error(route,
-                          cake__slice_str("-ERR the script sends other commands to other shards in each run, for "
-                                          "example because it uses os.clock or INFO; nothing was written. Pass "
-                                          "such values as arguments\r\n"));
-        return false;
-    }
-    if (!is_overdue(route))
+    if (!cake__hosted_is_overdue(route))
         return true;
     const cake__shard_t *obstacle =
         route->hosting.has_obstacle ? cake__shards_find(route->consistent, route->hosting.obstacle) : NULL;
@@ -140,44 +138,8 @@ static bool has_time_left(cake__routing_t *route)
                  "-ERR the command, script or transaction has not finished its work on other shards within %" PRIu64
                  " ms and %u rounds; nothing was written. Divide the work, or give the keys the same hash tag\r\n",
                  timeout_ms, rounds);
-    answer_with_error(route, cake__slice(text, (size_t)len));
+    cake__hosted_reject(route, cake__slice(text, (size_t)len));
     return false;
-}
-
-/* A worker may be using route->request, so the function has its own. */
-static bool runs_script(const cake__routing_t *route, bool is_function)
-{
-    cake__resp_request_t request = {.alloc = route->consistent->alloc};
-    cake_slice_t rest = route->item.body;
-    bool is_found = false;
-    for (size_t used; !is_found && rest.len > 0 &&
-                      cake__resp_read(&request, &cake__resp_widest_limits, rest, &used) == 0 && request.argc > 0;
-         rest = cake__slice((const uint8_t *)rest.data + used, rest.len - used)) {
-        const cake__command_t *command =
-            cake__command_find(&route->consistent->context->runtime.table, request.argv[0]);
-        is_found = command != NULL && cake__runs_scripts(command) && command->subcommands == NULL &&
-                   (strstr(command->name, "fcall") != NULL) == is_function;
-    }
-    cake__resp_free(&request);
-    return is_found;
-}
-
-/* Most runs of such a script are too short for a worker, so its host cannot kill it. A script that only waits for locks
- * is not long. */
-bool cake__routes_kill(const cake__consistent_t *consistent, bool kills_functions, const char *error)
-{
-    bool has_killed = false;
-    CAKE_LIST_FOR_EACH(link, &consistent->sharding.routes)
-    {
-        cake__routing_t *route = CAKE_CONTAINER_OF(link, cake__routing_t, link);
-        cake__hosting_t *hosting = &route->hosting;
-        if (hosting->rounds - hosting->obstructed_rounds < LONG_ROUNDS || hosting->is_prepared || route->is_answered ||
-            route->is_bundle || !runs_script(route, kills_functions))
-            continue;
-        hosting->kill_error = error;
-        has_killed = true;
-    }
-    return has_killed;
 }
 
 /* ---- The owners -------------------------------------------------------------------------------------------------- */
@@ -196,7 +158,7 @@ static void find_owners(cake__routing_t *route)
     cake__reader_t calls = read_calls(hosting);
     cake__swaps_t swaps = {0};
     uint32_t covered_dbs = 0;
-    size_t len = 0;
+    size_t len = hosting->certain_count = 0;
     for (cake__remote_call_t call; cake__remote_call_read(&calls, &call);
          len = report->calls.len - cake__reader_left(&calls)) {
         const bool is_global = cake__is_for_all_shards(&call);
@@ -207,6 +169,7 @@ static void find_owners(cake__routing_t *route)
             report->is_doubtful = true;
             break;
         }
+        hosting->certain_count += len < report->certain_len;
         cake__put_u16(&route->trail, owner);
         if (is_global)
             covered_dbs |= 1u << call.db | (call.key.len > 0 ? atomic_load(&route->consistent->sharding.dbs) : 0);
@@ -255,22 +218,30 @@ static void divide_calls(cake__routing_t *route)
     cake__buf_free(&route->decider->body);
 }
 
+bool cake__hosted_has_newer_keys(const cake__routing_t *route)
+{
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        if (part != route->decider && (part->verdict.notes & CAKE__HAS_NEWER_KEYS) != 0)
+            return true;
+    }
+    return false;
+}
+
 /* The transcript begins with its length, as in the data of the envelope. */
 static void write_transcript(cake__routing_t *route)
 {
     cake__buf_t *transcript = &route->hosting.transcript, listings = {.alloc = transcript->alloc};
     cake__reader_t calls = read_calls(&route->hosting), owners = cake__reader(route->trail.data, route->trail.len);
-    bool has_newer_keys = false;
     cake__buf_clear(transcript);
     cake__put_u32(transcript, 0);
     CAKE__PARTS_FOR_EACH(part, route)
     {
-        has_newer_keys |= part != route->decider && (part->verdict.notes & CAKE__HAS_NEWER_KEYS) != 0;
         const cake_slice_t reply = cake__part_reply(part);
         part->replies = cake__reader(reply.data, reply.len);
         (void)cake__get_u8(&part->replies);
     }
-    cake__put_u8(transcript, has_newer_keys ? CAKE__TRANSCRIPT_NEWER : CAKE__TRANSCRIPT_CONFIRMED);
+    cake__put_u8(transcript, cake__hosted_has_newer_keys(route) ? CAKE__TRANSCRIPT_NEWER : CAKE__TRANSCRIPT_CONFIRMED);
     for (cake__remote_call_t call; cake__remote_call_read(&calls, &call);) {
         const uint16_t owner = cake__get_u16(&owners);
         cake__put_string(transcript, call.bytes);
@@ -300,9 +271,9 @@ static void send_transcript(cake__routing_t *route)
 {
     const int err = route->hosting.transcript.err;
     if (err == CAKE_ETOOBIG)
-        answer_with_error(route,
-                          cake__slice_str("-ERR the command, script or transaction reads more than 128 MiB from "
-                                          "other shards; nothing was written. Give the keys the same hash tag\r\n"));
+        cake__hosted_reject(route,
+                            cake__slice_str("-ERR the command, script or transaction reads more than 128 MiB from "
+                                            "other shards; nothing was written. Give the keys the same hash tag\r\n"));
     else if (err != 0)
         cake__coordinator_fail(route, route->decider, err);
     else
@@ -329,7 +300,7 @@ static bool drops_guess(cake__routing_t *route, const cake__route_part_t *failed
     cake__hosting_t *hosting = &route->hosting;
     cake__reader_t calls = read_calls(hosting), owners = cake__reader(route->trail.data, route->trail.len);
     size_t earlier = find_failed_guess(failed), len = 0;
-    if (earlier >= failed->count || is_overdue(route))
+    if (earlier >= failed->count || cake__hosted_is_overdue(route))
         return false;
     for (cake__remote_call_t call; cake__remote_call_read(&calls, &call);) {
         if ((cake__get_u16(&owners) == failed->shard || cake__is_for_all_shards(&call)) && earlier-- == 0)
@@ -356,18 +327,23 @@ static cake__route_part_t *find_veto(const cake__routing_t *route)
     return NULL;
 }
 
+/* The part has failed, or is an owner that has replied with an error. */
+static void fail_at(cake__routing_t *route, const cake__route_part_t *part)
+{
+    if (part->err == 0 && cake__part_reply(part).len > 0)
+        cake__hosted_reject(route, cake__part_reply(part));
+    else
+        cake__coordinator_fail(route, part, part->err != 0 ? part->err : CAKE_ENOMEM);
+}
+
 static void end_calls(cake__routing_t *route)
 {
     const cake__route_part_t *obstacle = cake__coordinator_review(route), *veto = find_veto(route);
     const cake__route_part_t *failed = obstacle != NULL && obstacle->err != 0 ? obstacle : veto;
     if ((failed != NULL || obstacle != NULL) && drops_guess(route, failed != NULL ? failed : obstacle))
         return;
-    if (failed != NULL && failed->err != 0)
-        cake__coordinator_fail(route, failed, failed->err);
-    else if (failed != NULL && cake__part_reply(failed).len == 0)
-        cake__coordinator_fail(route, failed, CAKE_ENOMEM);
-    else if (failed != NULL)
-        answer_with_error(route, cake__part_reply(failed));
+    if (failed != NULL)
+        fail_at(route, failed);
     else if (obstacle != NULL)
         retry(route, obstacle);
     else
@@ -385,10 +361,18 @@ static bool is_worth_preparing(const cake__hosting_t *hosting)
     return report->has_matched || hosting->locks_shards || hosting->wasted_prepares < WASTED_PREPARES;
 }
 
+void cake__hosted_address_owner(cake__route_part_t *part)
+{
+    const cake__item_t *item = &part->route->item;
+    part->item = (cake__item_t){CAKE__ITEM_CALLS,       .db = item->db,
+                                .protocol = 2,          .keeps_idle_times = item->keeps_idle_times,
+                                .author = item->author, .user = item->user};
+    part->envelope.patience_ms = part->route->hosting.lease_ms;
+}
+
 static void send_calls(cake__routing_t *route)
 {
     cake__hosting_t *hosting = &route->hosting;
-    const cake__item_t *item = &route->item;
     hosting->is_prepared = is_worth_preparing(hosting);
     if (hosting->is_prepared)
         cake__coordinator_begin_commit(route);
@@ -399,12 +383,9 @@ static void send_calls(cake__routing_t *route)
     {
         if (part == route->decider)
             continue;
-        part->item = (cake__item_t){CAKE__ITEM_CALLS,       .db = item->db,
-                                    .protocol = 2,          .keeps_idle_times = item->keeps_idle_times,
-                                    .author = item->author, .user = item->user};
-        part->envelope.patience_ms = hosting->lease_ms;
+        cake__hosted_address_owner(part);
         if (hosting->report.has_writes || must_pin_reads(route))
-            ask_for_pins(part);
+            cake__hosted_ask_for_pins(part);
         if (hosting->is_prepared && hosting->locks_shards)
             part->envelope.flags |= CAKE__LOCKS_ALL;
         uint8_t certain_count[sizeof(uint32_t)];
@@ -462,13 +443,13 @@ static bool moves_host(cake__routing_t *route)
 }
 
 /* A prepared swap is a stored form, so no replica may be too old for it, even if that replica is down. */
-static bool rejects_swap(cake__routing_t *route)
+bool cake__hosted_rejects_swap(cake__routing_t *route)
 {
     char lacking[CAKE__STORE_LACKING_TEXT], text[CAKE__STORE_LACKING_TEXT + 64];
     if (!route->hosting.swaps || !cake__store_lacks(route->consistent->store, CAKE__FEATURE_CROSS_SHARD, lacking))
         return false;
     (void)snprintf(text, sizeof text, "-NOREPLICAS the command has not run, because %s\r\n", lacking);
-    answer_with_error(route, cake__slice_str(text));
+    cake__hosted_reject(route, cake__slice_str(text));
     return true;
 }
 
@@ -478,7 +459,7 @@ static void start_calls(cake__routing_t *route)
         cake__coordinator_fail(route, NULL, route->err != 0 ? route->err : route->trail.err);
         return;
     }
-    if (rejects_swap(route))
+    if (cake__hosted_rejects_swap(route))
         return;
     const cake__route_part_t *leaderless = cake__coordinator_find_leaderless(route);
     if (route->hosting.misplaced.bytes.len > 0)
@@ -500,6 +481,25 @@ static void begin_calls(cake__routing_t *route)
 
 /* ---- The host ---------------------------------------------------------------------------------------------------- */
 
+/* The first two rounds after an obstacle only restore the earlier results, so they do not count. */
+static bool needs_exclusive_run(cake__routing_t *route)
+{
+    cake__hosting_t *hosting = &route->hosting;
+    const size_t paying_count = hosting->earlier_count + PAYING_CALLS + hosting->earlier_count / REPEATED_CALLS;
+    hosting->poor_rounds += hosting->rounds > hosting->obstructed_rounds + 3 && hosting->certain_count < paying_count;
+    hosting->earlier_count = hosting->certain_count;
+    return hosting->poor_rounds >= route->consistent->sharding.poor_rounds_max && !route->is_bundle &&
+           route->gets_wakeups && cake__store_may_ask(route->consistent->store, CAKE__FEATURE_EXCLUSIVE_RUNS);
+}
+
+static void end_rounds(cake__routing_t *route)
+{
+    cake__buf_free(&route->hosting.transcript);
+    cake__buf_free(&route->hosting.bytes);
+    route->hosting.report = (cake__host_report_t){0};
+    cake__coordinator_start(route);
+}
+
 static void take_report(cake__routing_t *route)
 {
     cake__hosting_t *hosting = &route->hosting;
@@ -516,10 +516,6 @@ static void take_report(cake__routing_t *route)
         cake__coordinator_fail(route, host, CAKE_EPARSE);
         return;
     }
-    if (hosting->report.certain_len > hosting->longest_len || hosting->rounds == hosting->obstructed_rounds + 1) {
-        hosting->longest_len = hosting->report.certain_len;
-        hosting->advanced_rounds = hosting->rounds;
-    }
     hosting->needs_locks |= hosting->report.needs_locks;
     if (hosting->report.has_writes)
         cake__route_note_claim(route, host->shard);
@@ -528,6 +524,10 @@ static void take_report(cake__routing_t *route)
     if (hosting->report.calls.len == 0) {
         cake__route_drop_claims(route, false);
         restart(route);
+        return;
+    }
+    if (needs_exclusive_run(route)) {
+        cake__route_compute(route, cake__stops_name, end_rounds);
         return;
     }
     route->clock_ms = hosting->report.clock_ms;
@@ -597,24 +597,39 @@ static void renew_time(cake__routing_t *route)
     cake__coordinator_retry(route, route->decider);
 }
 
+void cake__hosted_conclude(cake__routing_t *route, const cake__route_part_t *obstacle)
+{
+    const bool is_host = obstacle == route->decider;
+    if (obstacle == NULL) {
+        accept_run(route);
+    } else if (obstacle->err != 0 || (obstacle->refusal == CAKE__REFUSED_VETOED && !is_host)) {
+        fail_at(route, obstacle);
+    } else if (obstacle->refusal == CAKE__REFUSED_VETOED) {
+        cake__coordinator_abort(route);
+        cake__coordinator_answer(route);
+    } else if (is_host && obstacle->refusal == CAKE__REFUSED_CHANGED &&
+               (obstacle->verdict.notes & CAKE__IS_UNTIMELY) != 0) {
+        renew_time(route);
+    } else {
+        retry(route, obstacle);
+    }
+}
+
 static void end_run(cake__routing_t *route)
 {
     const cake__route_part_t *host = cake__coordinator_review(route);
     CAKE_ASSERT(host == NULL || host == route->decider);
-    if (host == NULL) {
-        accept_run(route);
-    } else if (host->err != 0) {
-        cake__coordinator_fail(route, host, host->err);
-    } else if (host->refusal == CAKE__REFUSED_REMOTE) {
+    if (host != NULL && host->err == 0 && host->refusal == CAKE__REFUSED_REMOTE)
         take_report(route);
-    } else if (host->refusal == CAKE__REFUSED_VETOED) {
-        cake__coordinator_abort(route);
-        cake__coordinator_answer(route);
-    } else if (host->refusal == CAKE__REFUSED_CHANGED && (host->verdict.notes & CAKE__IS_UNTIMELY) != 0) {
-        renew_time(route);
-    } else {
-        retry(route, host);
-    }
+    else
+        cake__hosted_conclude(route, host);
+}
+
+void cake__hosted_address_host(cake__route_part_t *part)
+{
+    part->item.suits_replica = false;
+    part->envelope.flags |= CAKE__HOSTS | CAKE__GRANTS_LOCKS;
+    part->envelope.patience_ms = part->route->hosting.lease_ms;
 }
 
 static void run_host(cake__routing_t *route, cake__shard_verb_t verb)
@@ -622,16 +637,10 @@ static void run_host(cake__routing_t *route, cake__shard_verb_t verb)
     cake__hosting_t *hosting = &route->hosting;
     cake__route_part_t *host = route->decider;
     const size_t len = hosting->transcript.len;
-    if (hosting->kill_error != NULL) {
-        answer_with_error(route, cake__slice_str(hosting->kill_error));
-        return;
-    }
     route->step = end_run;
-    host->item.suits_replica = false;
-    host->envelope.flags |= CAKE__HOSTS | CAKE__GRANTS_LOCKS;
-    host->envelope.patience_ms = hosting->lease_ms;
+    cake__hosted_address_host(host);
     if (must_pin_reads(route))
-        ask_for_pins(host);
+        cake__hosted_ask_for_pins(host);
     if (verb == CAKE__VERB_DECIDE)
         cake__coordinator_list_prepared(route, &hosting->transcript);
     host->envelope.data = cake__buf_slice(&hosting->transcript);
@@ -674,5 +683,8 @@ void cake__hosted_start(cake__routing_t *route)
     CAKE__SHARDS_FOR_EACH(shard, &route->consistent->sharding)
     hosting->lease_ms = cake__max_u64(hosting->lease_ms, find_lease_ms(shard->latency_ns));
     hosting->round_ns = now_ns(route);
-    run_host(route, CAKE__VERB_RUN);
+    if (hosting->exclusivity.name[0] != '\0')
+        cake__exclusive_start(route);
+    else
+        run_host(route, CAKE__VERB_RUN);
 }

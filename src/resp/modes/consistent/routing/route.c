@@ -1,6 +1,7 @@
 #include "group/group.h"
 #include "register/registers.h"
 #include "resp/modes/consistent/shards/owners.h"
+#include "resp/modes/consistent/routing/exclusive_run.h"
 #include "resp/modes/consistent/routing/roaming.h"
 #include "resp/modes/consistent/routing/sampling.h"
 #include "resp/modes/consistent/leader/runner.h"
@@ -46,12 +47,22 @@ cake__route_part_t *cake__route_part(cake__routing_t *route, uint16_t shard)
     return parts[at] = part;
 }
 
+void cake__route_remove_part(cake__route_part_t *part)
+{
+    cake__routing_t *route = part->route;
+    size_t at = --route->count;
+    while (route->parts[at] != part)
+        at--;
+    memmove((void *)(route->parts + at), (void *)(route->parts + at + 1),
+            (route->count - at) * sizeof(cake__route_part_t *));
+    free_buffers(part);
+    cake__free(route->consistent->alloc, part);
+}
+
 void cake__route_clear_parts(cake__routing_t *route)
 {
-    while (route->count > 0) {
-        free_buffers(route->parts[--route->count]);
-        cake__free(route->consistent->alloc, route->parts[route->count]);
-    }
+    while (route->count > 0)
+        cake__route_remove_part(route->parts[route->count - 1]);
     if (route->decider == &route->spare)
         cake__part_reuse(&route->spare);
     free_buffers(&route->spare);
@@ -196,6 +207,9 @@ static void count_crossing(const cake__routing_t *route)
 void cake__route_answer(cake__routing_t *route, int err)
 {
     count_crossing(route);
+    if (route->hosting.exclusivity.run != NULL)
+        (void)cake__exclusive_run_end(route);
+    cake__exclusive_end_turn(route);
     cake__route_leave_line(route);
     cake__route_drop_claims(route, false);
     if (route->stream.id != 0)
@@ -392,6 +406,8 @@ static void on_item_verdict(int err, const cake__shard_verdict_t *verdict, void 
         if (part->err == 0)
             part->last_number = cake__max_u64(part->last_number, cake__item_result_own_number(&part->result));
     }
+    if (part->route->hosting.exclusivity.run != NULL)
+        cake__exclusive_run_note_verdict(part);
     cake__route_resume(part->route);
 }
 

@@ -5,6 +5,7 @@
  *   coordinator.c   one command, atomically            split_transfer.c   RENAME, COPY and MOVE
  *   hosted.c        any command, through a host        split_request.c    the requests of the C API
  *   waits.c         delays and claims                  wakeups.h          ending the delays
+ *   exclusive_run.h a unit whose rounds do not pay     stops.h            counting those runs
  *
  * A route consists of *parts*, one for each shard, and works in rounds: it sends some parts, and takes its next step
  * when all of them have their verdicts. A refused command has not run, so it can be sent again. A part that has timed
@@ -81,9 +82,8 @@ int cake__shards_lock(cake__consistent_t *consistent, uint64_t patience_ms, cake
 /* Frees the lock. fn receives 0 if the lock has held without interruption, and may be called immediately. */
 void cake__shards_unlock(cake__routing_t *lock, cake__lock_fn fn, void *arg);
 
-/* Aborts the scripts, or else the functions, of this node's clients that have needed many rounds across shards, and are
- * not about to commit. Their reply is the error, which must be static. Returns whether there was such a script. */
-bool cake__routes_kill(const cake__consistent_t *consistent, bool kills_functions, const char *error);
+/* Handles the request of a leader in an exclusive run (formats/dialog.h). */
+void cake__routes_serve_dialog(cake_rpc_call_t *call, cake__consistent_t *consistent);
 
 /* Fails all routes, after the shards have been detached. */
 void cake__routes_stop(cake__consistent_t *consistent);

@@ -45,6 +45,17 @@ typedef enum cake__route_isolation {
     CAKE__HOSTED,      /* The decider runs the whole item, and finds out which other parts it needs. */
 } cake__route_isolation_t;
 
+/* A route whose rounds have not paid keeps this state across its attempts (exclusive_run.h). */
+typedef struct cake__exclusivity {
+    char name[CAKE__STOP_NAME_BYTES]; /* The name is empty as long as the unit runs in rounds. */
+    bool awaits_turn;
+    bool needs_all;   /* A run has needed a missing shard or an overdue lock, so the next run waits for all of those. */
+    bool lacks_shard; /* The current attempt leaves out a shard. Such shards have buckets of lacking_dbs. */
+    uint32_t lacking_dbs;
+    cake__swaps_t swaps;             /* The latest complete run has made these swaps. */
+    struct cake__exclusive_run *run; /* The pointer is NULL between the runs. */
+} cake__exclusivity_t;
+
 /* A route with a host keeps this state across its rounds and attempts (hosted.c). */
 typedef struct cake__hosting {
     uint16_t host;
@@ -65,13 +76,14 @@ typedef struct cake__hosting {
     uint64_t obstructed_ns;     /* The latest obstacle has come at this time, or the member is 0. */
     bool has_obstacle;          /* The shard `obstacle` was the latest to hold the unit up or to fail its guesses. */
     uint16_t obstacle;
-    uint64_t awaited_key;     /* The latest obstacle was the key with this hash, unless the hash is 0. */
-    unsigned advanced_rounds; /* This round has had the most certain calls since then, which had longest_len bytes. */
-    uint64_t longest_len;
+    uint64_t awaited_key; /* The latest obstacle was the key with this hash, unless the hash is 0. */
+    size_t certain_count; /* So many calls of the latest report do not depend on a guess. */
+    size_t earlier_count; /* The previous report had this many such calls. */
+    unsigned poor_rounds;
     unsigned wasted_prepares;
-    unsigned conflicts;     /* So many validations have failed. */
-    bool needs_locks;       /* A run has failed on probed results, so all further rounds prepare. */
-    const char *kill_error; /* SCRIPT KILL or FUNCTION KILL has aborted the unit, unless the pointer is NULL. */
+    unsigned conflicts; /* So many validations have failed. */
+    bool needs_locks;   /* A run has failed on probed results, so all further rounds prepare. */
+    cake__exclusivity_t exclusivity;
 } cake__hosting_t;
 
 /* A route whose value travels in pieces keeps this state across its attempts (split_transfer.c). */
@@ -220,6 +232,7 @@ uint16_t cake__route_owner(const cake__routing_t *route, unsigned db, cake_slice
 /* Returns the part of the request that goes to this shard, and adds that part if it is missing. A new part starts with
  * a copy of route->item. If an allocation fails, the function sets route->err. */
 cake__route_part_t *cake__route_part(cake__routing_t *route, uint16_t shard);
+void cake__route_remove_part(cake__route_part_t *part);
 void cake__route_clear_parts(cake__routing_t *route);
 /* Makes the part like a new one, except that it keeps the numbers of the effects that it has seen. */
 void cake__part_reuse(cake__route_part_t *part);

@@ -517,6 +517,7 @@ int cake__shards_init(cake__consistent_t *consistent, uint32_t option_dbs, const
     cake__sharding_t *sharding = &consistent->sharding;
     sharding->option_dbs = option_dbs;
     sharding->callbacks = callbacks;
+    sharding->poor_rounds_max = CAKE__POOR_ROUNDS;
     sharding->last_ticket = cake__draw_u64(consistent->store->env) / 2;
     sharding->polled.alloc = sharding->plan.alloc = sharding->maps.alloc = consistent->alloc;
     sharding->sampler.report.alloc = consistent->alloc;

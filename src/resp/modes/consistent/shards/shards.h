@@ -19,11 +19,13 @@
 #include "resp/modes/consistent/formats/envelope.h"
 #include "resp/modes/consistent/formats/plan.h"
 #include "resp/modes/consistent/leader/runner.h"
+#include "resp/modes/consistent/shards/for_server.h"
 #include "resp/modes/consistent/shards/sampler.h"
 
 #define CAKE__SEEN_SCRIPTS  128u
 #define CAKE__KNOWN_SCRIPTS 1024u
 #define CAKE__PLAN_POLL_MS  500u
+#define CAKE__POOR_ROUNDS   32u
 
 struct cake__consistent;
 
@@ -179,6 +181,9 @@ typedef struct cake__sharding {
     uint64_t crossings;        /* These three counters cover the answered routes that have used several shards. */
     uint64_t crossing_rounds;
     uint64_t crossing_retries;
+    unsigned poor_rounds_max;              /* A unit gets an exclusive run after so many poor rounds. Tests lower it. */
+    struct cake__routing *exclusive_route; /* Only this route may have such a run now, unless the pointer is NULL. */
+    cake__stop_t stops[CAKE__STOPS];
 
     bool is_polling;
     cake__buf_t polled;  /* This is the latest reply to a poll. The home group does not send the same reply again. */

@@ -1,0 +1,185 @@
+/* exclusive.c leads a route to its exclusive run (exclusive_run.h), and repeats that run if it is undone.
+ *
+ *      the node's turn ──▶ all leaders: claim the shard ──▶ the run ──▶ owners: COMMIT ──▶ reply
+ *
+ * The claims let the present locks end, and keep two runs from waiting for each other's shards. A node has one run at
+ * a time, which enters the queues as the youngest request. Other requests thus wait for at most one run of each
+ * node. */
+#include "resp/modes/consistent/routing/exclusive_run.h"
+#include "store/frontend.h"
+
+#define NOT_RUN "-NOREPLICAS the command has not run, because "
+#define TOO_MANY_RUNS                                                                                                  \
+    NOT_RUN "other scripts have kept the shards busy with their exclusive runs. See: datacake doctor\r\n"
+#define LATE_RUN NOT_RUN "its exclusive run on all shards has not finished in time. See: datacake doctor\r\n"
+
+/* ---- The node's turn --------------------------------------------------------------------------------------------- */
+
+static void begin_turn(cake__routing_t *route)
+{
+    route->consistent->sharding.exclusive_route = route;
+    route->hosting.exclusivity.awaits_turn = false;
+    route->begun_ms = cake__shards_time_ms(route->consistent);
+}
+
+/* The list of routes is sorted by age. */
+void cake__exclusive_end_turn(cake__routing_t *route)
+{
+    cake__consistent_t *consistent = route->consistent;
+    route->hosting.exclusivity.awaits_turn = false;
+    if (consistent->sharding.exclusive_route != route)
+        return;
+    consistent->sharding.exclusive_route = NULL;
+    CAKE_LIST_FOR_EACH(link, &consistent->sharding.routes)
+    {
+        cake__routing_t *next = CAKE_CONTAINER_OF(link, cake__routing_t, link);
+        if (!next->hosting.exclusivity.awaits_turn || consistent->sharding.is_stopped)
+            continue;
+        begin_turn(next);
+        if (next->timer.is_armed)
+            cake__timer_arm_ms(consistent->store->env, &next->timer, 0);
+        return;
+    }
+}
+
+/* Returns false if the route waits for its turn, or has failed. */
+static bool has_turn(cake__routing_t *route)
+{
+    const cake__routing_t *holder = route->consistent->sharding.exclusive_route;
+    if (holder == route)
+        return true;
+    cake__route_drop_claims(route, false);
+    if (holder == NULL) {
+        begin_turn(route);
+        return true;
+    }
+    route->hosting.exclusivity.awaits_turn = true;
+    route->step = cake__coordinator_start;
+    route->wakeups = 0;
+    if (!cake__route_wait(route, 1, false))
+        cake__hosted_reject(route, cake__slice_str(TOO_MANY_RUNS));
+    return false;
+}
+
+/* ---- Attempts ---------------------------------------------------------------------------------------------------- */
+
+/* The runs of other routes may not need the shard that holds this route up. */
+static void conclude(cake__routing_t *route, const cake__route_part_t *obstacle)
+{
+    if (obstacle != NULL &&
+        ((obstacle->wait_notes & CAKE__IS_OVERDUE) != 0 || !cake__coordinator_reaches(route, obstacle->shard))) {
+        route->hosting.exclusivity.needs_all = true;
+        cake__exclusive_end_turn(route);
+    }
+    cake__hosted_conclude(route, obstacle);
+}
+
+static void leave_out(cake__routing_t *route, cake__route_part_t *part)
+{
+    cake__exclusivity_t *exclusivity = &route->hosting.exclusivity;
+    const cake__bucket_set_t none = {{0}};
+    exclusivity->lacks_shard = true;
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
+        const cake__bucket_set_t owned = cake__buckets_of(cake__route_maps(route), db, part->shard);
+        exclusivity->lacking_dbs |= (uint32_t)(memcmp(&owned, &none, sizeof owned) != 0) << db;
+    }
+    cake__route_remove_part(part);
+}
+
+/* Adds a part for each shard that has a leader. Returns false if the attempt has ended instead. */
+static bool add_parts(cake__routing_t *route)
+{
+    cake__exclusivity_t *exclusivity = &route->hosting.exclusivity;
+    cake__route_clear_parts(route);
+    route->decider = cake__route_part(route, route->hosting.host);
+    (void)cake__route_part(route, CAKE__HOME);
+    cake__route_cover(route, route->consistent->dbs);
+    exclusivity->lacks_shard = false;
+    exclusivity->lacking_dbs = 0;
+    if (route->err != 0) {
+        cake__coordinator_fail(route, NULL, route->err);
+        return false;
+    }
+    for (cake__route_part_t *part; (part = cake__coordinator_find_leaderless(route)) != NULL;) {
+        if (exclusivity->needs_all || part == route->decider) {
+            conclude(route, part);
+            return false;
+        }
+        leave_out(route, part);
+    }
+    return true;
+}
+
+static void end_run(cake__routing_t *route)
+{
+    const cake__route_part_t *cause = cake__exclusive_run_end(route);
+    (void)cake__coordinator_review(route);
+    const bool has_committed = route->decider->stage == CAKE__PART_ACCEPTED;
+    const bool is_undone = !has_committed && !cake__may_have_decided(route->decider->err);
+    if (is_undone && cake__hosted_is_overdue(route) && cause->refusal != CAKE__REFUSED_VETOED &&
+        cake__coordinator_reaches(route, cause->shard))
+        cake__hosted_reject(route, cake__slice_str(LATE_RUN));
+    else
+        conclude(route, has_committed ? NULL : cause);
+}
+
+/* The pins serve the next attempt, in case a key turns out to be newer than the time of this one. */
+static void begin_run(cake__routing_t *route)
+{
+    cake__hosting_t *hosting = &route->hosting;
+    hosting->swaps = hosting->exclusivity.swaps.dbs != 0;
+    if (cake__hosted_rejects_swap(route))
+        return;
+    cake__buf_clear(&hosting->new_owners);
+    cake__swaps_encode_owners(&hosting->exclusivity.swaps, cake__route_maps(route), &hosting->new_owners);
+    cake__coordinator_begin_commit(route);
+    if (hosting->swaps)
+        cake__route_announce_swap(route);
+    if (!cake__route_keeps_time(route))
+        route->clock_ms = cake__shards_time_ms(route->consistent);
+    route->is_timed = true;
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        if (part == route->decider)
+            cake__hosted_address_host(part);
+        else
+            cake__hosted_address_owner(part);
+        cake__hosted_ask_for_pins(part);
+    }
+    route->step = end_run;
+    if (hosting->new_owners.err != 0 || !cake__exclusive_run_begin(route))
+        cake__coordinator_fail(route, NULL, CAKE_ENOMEM);
+}
+
+/* The run may never use the keys of an overdue lock, so it waits for such a lock only after it has met one. */
+static void end_claims(cake__routing_t *route)
+{
+    const cake__route_part_t *obstacle = NULL;
+    (void)cake__coordinator_review(route);
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        const bool is_passed = (part->wait_notes & CAKE__IS_OVERDUE) != 0 && !route->hosting.exclusivity.needs_all;
+        if (is_passed)
+            part->wait_notes = 0;
+        else if (part->stage != CAKE__PART_ACCEPTED && (obstacle == NULL || obstacle->err == 0))
+            obstacle = part;
+    }
+    if (obstacle != NULL)
+        conclude(route, obstacle);
+    else if (add_parts(route))
+        begin_run(route);
+}
+
+void cake__exclusive_start(cake__routing_t *route)
+{
+    if (!has_turn(route) || !add_parts(route))
+        return;
+    route->step = end_claims;
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        cake__hosted_address_owner(part);
+        cake__hosted_ask_for_pins(part);
+        part->envelope.flags |= CAKE__LOCKS_ALL;
+        cake__part_send(part);
+    }
+}

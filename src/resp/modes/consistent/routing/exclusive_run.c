@@ -1,0 +1,320 @@
+#include "resp/modes/consistent/routing/exclusive_run.h"
+
+#include "resp/modes/consistent/formats/dialog.h"
+#include "resp/modes/consistent/routing/stops.h"
+#include "store/frontend.h"
+
+#define TICK_MS 200u /* The node shows the waiting leaders this often that it is alive. */
+
+typedef enum { OPENING, HOST_RUNS, OWNERS_RUN, OWNERS_PREPARE, HOST_DECIDES } phase_t;
+
+/* A member is the node's side of the dialog with one leader. */
+typedef struct {
+    cake_rpc_call_t *call; /* The leader waits for the response to this call, unless the pointer is NULL. */
+    uint64_t sequence;
+    bool is_awaited; /* The node expects a message of the leader. */
+    cake__buf_t received;
+    cake__piece_t unsent; /* These bytes lie in the run, or in `received` of another member. */
+} member_t;
+
+typedef struct cake__exclusive_run {
+    cake__routing_t *route;
+    phase_t phase;
+    size_t awaited;            /* The phase ends after so many messages or verdicts. */
+    cake__route_part_t *cause; /* This part has undone the run, unless the pointer is NULL. */
+    cake_timer_t timer;
+    uint64_t start_ns;
+    cake__swaps_t swaps;
+    cake__buf_t results;
+    member_t *host;
+    member_t members[]; /* The members have the order of the route's parts. */
+} run_t;
+
+#define MEMBERS_FOR_EACH(member, run)                                                                                  \
+    for (member_t *member = (run)->members; (member) < (run)->members + (run)->route->count; (member)++)
+
+static cake__route_part_t *part_of(const run_t *run, const member_t *member)
+{
+    return run->route->parts[member - run->members];
+}
+
+/* Returns NULL if the run lacks the shard. */
+static member_t *find_member(run_t *run, uint16_t shard)
+{
+    MEMBERS_FOR_EACH(member, run)
+    {
+        if (part_of(run, member)->shard == shard)
+            return member;
+    }
+    return NULL;
+}
+
+/* ---- Dialogs ----------------------------------------------------------------------------------------------------- */
+
+static void respond(const run_t *run, member_t *member)
+{
+    if (member->call == NULL)
+        return;
+    const size_t most_bytes = cake__runner_piece_bytes(run->route->consistent->home.runner);
+    const cake__piece_t piece = cake__piece_take(&member->unsent, most_bytes);
+    const uint8_t kind = (uint8_t)piece.kind;
+    (void)cake_rpc_replyv(member->call, (const cake_slice_t[]){cake__slice(&kind, sizeof kind), piece.bytes}, 2);
+    member->call = NULL;
+}
+
+/* The leader of a final message responds with its verdict. */
+static void send_message(run_t *run, member_t *member, cake__piece_kind_t kind, cake_slice_t message)
+{
+    CAKE_ASSERT(!member->is_awaited && cake__piece_is_blank(&member->unsent));
+    member->unsent = (cake__piece_t){kind, message};
+    member->is_awaited = kind != CAKE__PIECE_FINAL;
+    run->awaited++;
+    respond(run, member);
+}
+
+/* Each leader that has not received its final message rolls its unit back. */
+static void undo(run_t *run, cake__route_part_t *cause)
+{
+    cake_env_t *env = run->route->consistent->store->env;
+    if (run->cause != NULL)
+        return;
+    run->cause = cause;
+    env->ops->timer_cancel(env, &run->timer);
+    cake__stops_note(run->route, cake__now_ns(env) - run->start_ns);
+    MEMBERS_FOR_EACH(member, run)
+    {
+        if (member->call != NULL)
+            (void)cake_rpc_fail(member->call, CAKE_ECANCELED, NULL);
+        member->call = NULL;
+    }
+}
+
+/* A leader that hangs or is cut off sends nothing, so the node has to notice that its shard has no leader. */
+static void on_tick(void *arg)
+{
+    run_t *run = arg;
+    cake__routing_t *route = run->route;
+    cake_env_t *env = route->consistent->store->env;
+    const bool is_late = cake__now_ns(env) - run->start_ns >= route->patience_ms * CAKE_NS_PER_MS;
+    cake__timer_arm_ms(env, &run->timer, TICK_MS);
+    if (cake__hosted_is_overdue(route))
+        undo(run, route->decider);
+    MEMBERS_FOR_EACH(member, run)
+    {
+        cake__route_part_t *part = part_of(run, member);
+        if (!cake__coordinator_reaches(route, part->shard) || (is_late && member->sequence == 0))
+            undo(run, part);
+        respond(run, member);
+    }
+}
+
+/* ---- Phases ------------------------------------------------------------------------------------------------------ */
+
+static void resume_host(run_t *run)
+{
+    cake__buf_reuse(&run->results);
+    MEMBERS_FOR_EACH(member, run)
+    {
+        if (member != run->host)
+            cake__put_bytes(&run->results, member->received.data, member->received.len);
+        cake__buf_reuse(&member->received);
+    }
+    run->phase = HOST_RUNS;
+    if (run->results.err != 0)
+        undo(run, run->route->decider);
+    else
+        send_message(run, run->host, CAKE__PIECE_COMPLETE, cake__buf_slice(&run->results));
+}
+
+/* Returns whether a call needs a shard that the run has left out. */
+static bool lacks_owner(run_t *run, const cake__remote_call_t *call, unsigned origin, uint16_t owner)
+{
+    const cake__exclusivity_t *exclusivity = &run->route->hosting.exclusivity;
+    if (!cake__is_for_all_shards(call))
+        return find_member(run, owner) == NULL;
+    return call->kind == CAKE__REMOTE_SWAP || call->key.len > 0 ? exclusivity->lacks_shard
+                                                                : (exclusivity->lacking_dbs >> origin & 1) != 0;
+}
+
+/* If the maps have changed since the start, the next attempt has the new ones. */
+static void pass_call(run_t *run)
+{
+    cake__routing_t *route = run->route;
+    const cake_slice_t message = cake__buf_slice(&run->host->received);
+    cake__reader_t reader = cake__reader(message.data, message.len);
+    cake__remote_call_t call;
+    if (!cake__remote_call_read(&reader, &call)) {
+        undo(run, route->decider);
+        return;
+    }
+    const bool is_global = cake__is_for_all_shards(&call);
+    const unsigned origin = cake__swaps_origin(&run->swaps, call.db);
+    const uint16_t owner = is_global ? CAKE__HOME : cake__route_owner(route, origin, call.key);
+    const bool is_lacking = lacks_owner(run, &call, origin, owner);
+    route->hosting.exclusivity.needs_all |= is_lacking;
+    if (is_lacking || (!is_global && owner == route->decider->shard)) {
+        undo(run, route->decider);
+        return;
+    }
+    if (call.kind == CAKE__REMOTE_SWAP)
+        cake__swaps_add(&run->swaps, call.db, cake__swapped_db(&call));
+    run->phase = OWNERS_RUN;
+    MEMBERS_FOR_EACH(member, run)
+    {
+        if (member != run->host && (is_global || part_of(run, member)->shard == owner))
+            send_message(run, member, CAKE__PIECE_COMPLETE, message);
+    }
+}
+
+/* The envelopes carry the new owners of swapped databases, so a run that swaps others has to be repeated. */
+static void prepare_owners(run_t *run)
+{
+    cake__swaps_t *announced = &run->route->hosting.exclusivity.swaps;
+    if (!cake__swaps_are_equal(announced, &run->swaps)) {
+        *announced = run->swaps;
+        undo(run, run->route->decider);
+        return;
+    }
+    run->phase = OWNERS_PREPARE;
+    MEMBERS_FOR_EACH(member, run)
+    {
+        if (member != run->host)
+            send_message(run, member, CAKE__PIECE_FINAL, cake__slice(NULL, 0));
+    }
+}
+
+static void let_host_decide(run_t *run)
+{
+    static const uint8_t states[] = {CAKE__TRANSCRIPT_CONFIRMED, CAKE__TRANSCRIPT_NEWER};
+    run->phase = HOST_DECIDES;
+    send_message(run, run->host, CAKE__PIECE_FINAL, cake__slice(&states[cake__hosted_has_newer_keys(run->route)], 1));
+}
+
+/* A phase without owners ends immediately. */
+static void advance(run_t *run, bool has_host_finished)
+{
+    while (run->cause == NULL && run->awaited == 0) {
+        if (run->phase == OPENING || run->phase == OWNERS_RUN)
+            resume_host(run);
+        else if (run->phase == OWNERS_PREPARE)
+            let_host_decide(run);
+        else if (has_host_finished)
+            prepare_owners(run);
+        else
+            pass_call(run);
+    }
+}
+
+/* The first request of a unit has the sequence 0, so a unit that starts again, on any leader, undoes the run. */
+static void take_piece(run_t *run, member_t *member, uint64_t sequence, const cake__piece_t *piece)
+{
+    const bool is_blank = cake__piece_is_blank(piece);
+    const bool may_be_final = member == run->host && run->phase == HOST_RUNS;
+    if (!is_blank)
+        cake__put_bytes(&member->received, piece->bytes.data, piece->bytes.len);
+    if (sequence != member->sequence++ || member->received.err != 0 ||
+        (!is_blank && (!member->is_awaited || !cake__piece_is_blank(&member->unsent))) ||
+        (piece->kind == CAKE__PIECE_FINAL && !may_be_final)) {
+        undo(run, part_of(run, member));
+    } else if (piece->kind != CAKE__PIECE_PARTIAL) {
+        member->is_awaited = false;
+        run->awaited--;
+        advance(run, piece->kind == CAKE__PIECE_FINAL);
+    } else if (!is_blank || !cake__piece_is_blank(&member->unsent)) {
+        respond(run, member);
+    }
+}
+
+void cake__routes_serve_dialog(cake_rpc_call_t *call, cake__consistent_t *consistent)
+{
+    const cake__routing_t *route = consistent->sharding.exclusive_route;
+    cake__reader_t reader = cake__reader(cake_rpc_body(call).data, cake_rpc_body(call).len);
+    const uint64_t id = cake__get_u64(&reader);
+    const uint16_t shard = cake__get_u16(&reader);
+    const uint64_t sequence = cake__get_u64(&reader);
+    const cake__piece_t piece = cake__piece_read(&reader);
+    run_t *run = route != NULL && route->id == id && reader.err == 0 ? route->hosting.exclusivity.run : NULL;
+    member_t *member = run != NULL && run->cause == NULL ? find_member(run, shard) : NULL;
+    if (member != NULL && member->call == NULL) {
+        member->call = call;
+        take_piece(run, member, sequence, &piece);
+        return;
+    }
+    if (member != NULL)
+        undo(run, part_of(run, member));
+    (void)cake_rpc_fail(call, CAKE_ECANCELED, NULL);
+}
+
+/* ---- The route --------------------------------------------------------------------------------------------------- */
+
+void cake__exclusive_run_note_verdict(cake__route_part_t *part)
+{
+    run_t *run = part->route->hosting.exclusivity.run;
+    if (run->phase != OWNERS_PREPARE || part == part->route->decider || part->err != 0 ||
+        part->refusal != CAKE__ACCEPTED) {
+        undo(run, part);
+        return;
+    }
+    run->awaited--;
+    advance(run, true);
+}
+
+bool cake__exclusive_run_begin(cake__routing_t *route)
+{
+    const cake_alloc_t *alloc = route->consistent->alloc;
+    cake_env_t *env = route->consistent->store->env;
+    run_t *run = cake__calloc(alloc, 1, sizeof *run + route->count * sizeof *run->members);
+    cake__buf_t data = {.alloc = alloc};
+    cake__put_u32(&data, 0); /* The transcript is empty. */
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        if (part != route->decider)
+            cake__put_u16(&data, part->shard);
+    }
+    if (run == NULL || data.err != 0) {
+        cake__free(alloc, run);
+        cake__buf_free(&data);
+        return false;
+    }
+    *run = (run_t){route,
+                   OPENING,
+                   route->count,
+                   .timer = CAKE_TIMER_INIT(on_tick, run),
+                   .start_ns = cake__now_ns(env),
+                   .results.alloc = alloc};
+    run->host = find_member(run, route->decider->shard);
+    route->hosting.exclusivity.run = run;
+    cake__timer_arm_ms(env, &run->timer, TICK_MS);
+    MEMBERS_FOR_EACH(member, run)
+    {
+        cake__route_part_t *part = part_of(run, member);
+        *member = (member_t){.is_awaited = true, .received.alloc = alloc};
+        part->envelope.flags |= CAKE__IS_EXCLUSIVE;
+        if (member == run->host)
+            cake__coordinator_vote(part, CAKE__VERB_DECIDE, cake__buf_slice(&data));
+        else
+            cake__coordinator_vote(part, CAKE__VERB_PREPARE, cake__slice(NULL, 0));
+        if (part->err != 0 || part->refusal != CAKE__ACCEPTED)
+            undo(run, part);
+    }
+    cake__buf_free(&data);
+    return true;
+}
+
+/* A host that has not received the order to decide has certainly not committed, whatever has become of its item. */
+cake__route_part_t *cake__exclusive_run_end(cake__routing_t *route)
+{
+    run_t *run = route->hosting.exclusivity.run;
+    cake__route_part_t *host = route->decider;
+    undo(run, host);
+    cake__route_part_t *cause = run->phase == HOST_DECIDES ? host : run->cause;
+    CAKE_ASSERT(run->phase == HOST_DECIDES || route->pending > 0 || host->err != 0 || host->refusal != CAKE__ACCEPTED);
+    if (run->phase != HOST_DECIDES && cake__may_have_decided(host->err))
+        host->err = CAKE_ENOTENOUGHNODES;
+    MEMBERS_FOR_EACH(member, run)
+    cake__buf_free(&member->received);
+    cake__buf_free(&run->results);
+    cake__free(route->consistent->alloc, run);
+    route->hosting.exclusivity.run = NULL;
+    return cause;
+}
