@@ -75,6 +75,7 @@ def section_models() -> Iterator[Step]:
     yield model("shard-moves", "one-replica", "grow", "any-epoch", "skip-learner", "skip-former", "erase-immediately")
     yield model("cross-shard-transactions")
     yield model("shard-queues")
+    yield model("exclusive-runs")
 
 
 def section_sim() -> Iterator[Step]:
