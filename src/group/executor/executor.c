@@ -115,6 +115,13 @@ uint16_t cake__executor_leader(const cake__executor_t *executor)
     return executor->feed.source != 0 ? executor->feed.leader : executor->group->client.leader;
 }
 
+uint64_t cake__executor_trip_ns(const cake__executor_t *executor)
+{
+    const uint16_t leader = cake__executor_leader(executor);
+    const cake__group_peer_t *peer = leader == 0 ? NULL : cake__group_peer_find(executor->group->groups, leader);
+    return peer == NULL ? 0 : peer->clock.trip_ns;
+}
+
 /* New voters count only once their configuration is committed, because they may lack earlier entries until then. */
 unsigned cake__executor_quorum(const cake__executor_t *executor)
 {

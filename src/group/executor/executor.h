@@ -176,6 +176,8 @@ int cake__executor_submit_parts(cake__executor_t *executor, const cake_slice_t p
 void *cake__executor_state(const cake__executor_t *executor);
 /* Returns the node ID of the leader, or 0 if this node knows of none. */
 uint16_t cake__executor_leader(const cake__executor_t *executor);
+/* Returns the round trip of the heartbeats to the leader, or 0 if this node leads or does not know it. */
+uint64_t cake__executor_trip_ns(const cake__executor_t *executor);
 /* Returns the number of replicas that are known to have every acknowledged request, or 0 without a local replica. */
 unsigned cake__executor_quorum(const cake__executor_t *executor);
 /* Returns whether this node's write-ahead log is on a disk. */

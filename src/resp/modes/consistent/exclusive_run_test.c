@@ -63,6 +63,17 @@ static void rounds_that_pay_continue(void **state)
     close_fixture(&fixture);
 }
 
+static void many_independent_calls_stay_in_their_rounds(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    assert_script(&fixture, "for i=1,80 do R('SET',i,i+1) end return 1", ":1;");
+    assert_script(&fixture, CHAIN "for i=1,9000 do R('SET','k'..i,i) end return n", ":81;");
+    assert_true(fixture.rounds > CAKE__POOR_ROUNDS + 8);
+    assert_int_equal(count_runs(&fixture), 0);
+    close_fixture(&fixture);
+}
+
 static void a_script_need_not_be_deterministic(void **state)
 {
     fixture_t fixture;
@@ -98,10 +109,21 @@ static void large_calls_and_results_travel_in_pieces(void **state)
     close_fixture(&fixture);
 }
 
+static void the_results_of_a_run_are_limited(void **state)
+{
+    fixture_t fixture;
+    open_impatient_fixture(&fixture);
+    assert_script(&fixture, "R('INCR',own) return R('SETRANGE',far,8000000,'x')", ":8000001;");
+    assert_script(&fixture, "R('INCR',own) for i=1,17 do R('GET',far) end",
+                  "-ERR the command, script or transaction ;");
+    assert_script(&fixture, "return R('GET',own)", "$11;");
+    close_fixture(&fixture);
+}
+
 static void an_endless_script_reaches_its_time_limit(void **state)
 {
     fixture_t fixture;
-    open_fixture(&fixture);
+    open_impatient_fixture(&fixture);
     assert_script(&fixture, ENDLESS, "-ERR the script exceeded the time limit ;");
     assert_int_equal(count_runs(&fixture), 1); /* The shard of node 1 has waited without any call. */
     assert_script(&fixture, "return R('EXISTS',own,far)", ":0;");
@@ -264,7 +286,9 @@ static void a_script_that_waits_too_long_for_its_turn_says_so(void **state)
     cake__routing_t holder;
     open_impatient_fixture(&fixture);
     sharding_of(&fixture)->exclusive_route = &holder;
-    assert_script(&fixture, "R('INCR',own) R('INCR',far)", NOT_RUN);
+    test_pipeline_t *pipeline = start_script(&fixture, "R('INCR',own) R('INCR',far)");
+    assert_in_range(finish_pipeline(&fixture.site, pipeline), 5000, 6000);
+    assert_replies(&fixture.site, pipeline, NOT_RUN);
     close_fixture(&fixture);
 }
 
@@ -288,6 +312,24 @@ static void only_a_run_that_needs_an_overdue_lock_waits_for_it(void **state)
     close_fixture(&fixture);
 }
 
+/* A transfer holds the key without a queue, so only a run can find that obstacle. */
+static void the_shards_serve_others_between_undone_runs(void **state)
+{
+    fixture_t fixture;
+    open_impatient_fixture(&fixture);
+    assert_script(&fixture, "R('INCR',own) return R('SETRANGE',other,900000,'x')", ":900001;");
+    move_nodes_apart(&fixture.site);
+    test_pipeline_t *rename = new_pipeline(&fixture.site);
+    queue_command(rename, "RENAME %s %s", fixture.other.text, key_on(&fixture.site, 1, 5).text);
+    start_pipeline(rename);
+    while (state_on(&fixture, 3)->transfers.held_until_ns == 0)
+        wait_ms(&fixture.site.test, 1);
+    assert_script(&fixture, "for i=1,4 do R('INCR',own) R('INCR',far) end return R('EXISTS',other)", ":0;");
+    assert_replies(&fixture.site, rename, "+OK;");
+    assert_in_range(count_runs(&fixture), 3, 4);
+    test_close(&fixture.site.test);
+}
+
 static void rounds_continue_while_a_node_is_older(void **state)
 {
     fixture_t fixture;
@@ -303,9 +345,11 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_chain_of_calls_runs_once),
         cmocka_unit_test(rounds_that_pay_continue),
+        cmocka_unit_test(many_independent_calls_stay_in_their_rounds),
         cmocka_unit_test(a_script_need_not_be_deterministic),
         cmocka_unit_test(a_scan_sees_the_changes_of_its_own_run),
         cmocka_unit_test(large_calls_and_results_travel_in_pieces),
+        cmocka_unit_test(the_results_of_a_run_are_limited),
         cmocka_unit_test(an_endless_script_reaches_its_time_limit),
         cmocka_unit_test(a_slow_run_ends_at_the_timeout),
         cmocka_unit_test(a_run_can_be_killed),
@@ -319,6 +363,7 @@ int main(void)
         cmocka_unit_test(the_runs_of_all_nodes_take_turns),
         cmocka_unit_test(a_script_that_waits_too_long_for_its_turn_says_so),
         cmocka_unit_test(only_a_run_that_needs_an_overdue_lock_waits_for_it),
+        cmocka_unit_test(the_shards_serve_others_between_undone_runs),
         cmocka_unit_test(rounds_continue_while_a_node_is_older),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));

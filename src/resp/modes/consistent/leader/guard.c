@@ -235,7 +235,8 @@ static bool lists_key(const cake__direct_t *direct, cake_slice_t key)
     return buckets == NULL || cake__bucket_set_has(buckets, cake__bucket_of(key));
 }
 
-/* A census takes several envelopes, so that other commands run in between. */
+/* A census takes several envelopes, so that other commands run in between. An exclusive run would have to start again
+ * for each of them. */
 static size_t count_keys(cake__txn_t *txn)
 {
     cake__runner_t *runner = runner_of(txn->direct);
@@ -248,7 +249,8 @@ static size_t count_keys(cake__txn_t *txn)
     if (buckets == NULL ||
         ((shard_state->stored.foreign_dbs >> origin & 1) == 0 && memcmp(buckets, &owned, sizeof owned) == 0))
         return database->objects.count;
-    const int err = cake__dataset_count_keys(txn->direct->dataset, db, 2 * shard_state->walked_keys);
+    const size_t most = cake__is_exclusive(shard_state) ? SIZE_MAX : 2 * shard_state->walked_keys;
+    const int err = cake__dataset_count_keys(txn->direct->dataset, db, most);
     if (err == CAKE_EBUSY)
         (void)cake__refuse(runner, CAKE__REFUSED_LOCKED);
     cake__txn_fail(txn, err);

@@ -3,8 +3,8 @@
  *      the node's turn ──▶ all leaders: claim the shard ──▶ the run ──▶ owners: COMMIT ──▶ reply
  *
  * The claims let the present locks end, and keep two runs from waiting for each other's shards. A node has one run at
- * a time, which enters the queues as the youngest request. Other requests thus wait for at most one run of each
- * node. */
+ * a time, which enters the queues as the youngest request, so a backlog of runs cannot starve other requests. */
+#include "group/group.h"
 #include "resp/modes/consistent/routing/exclusive_run.h"
 #include "store/frontend.h"
 
@@ -42,48 +42,57 @@ void cake__exclusive_end_turn(cake__routing_t *route)
     }
 }
 
-/* Returns false if the route waits for its turn, or has failed. */
+/* Returns false if the route waits for its turn, or has failed. A run that started late would stop the shards in vain,
+ * so the route waits for only half of its time. */
 static bool has_turn(cake__routing_t *route)
 {
-    const cake__routing_t *holder = route->consistent->sharding.exclusive_route;
+    cake__consistent_t *consistent = route->consistent;
+    const cake__routing_t *holder = consistent->sharding.exclusive_route;
+    const uint64_t now_ns = cake__now_ns(consistent->store->env);
+    const bool is_resting = now_ns < route->hosting.exclusivity.rest_ns;
+    const bool is_late = 2 * (now_ns - route->start_ns) >= consistent->groups->options.timeout_ms * CAKE_NS_PER_MS;
     if (holder == route)
         return true;
     cake__route_drop_claims(route, false);
-    if (holder == NULL) {
+    if (holder == NULL && !is_resting) {
         begin_turn(route);
         return true;
     }
-    route->hosting.exclusivity.awaits_turn = true;
+    route->hosting.exclusivity.awaits_turn = !is_resting;
     route->step = cake__coordinator_start;
     route->wakeups = 0;
-    if (!cake__route_wait(route, 1, false))
-        cake__hosted_reject(route, cake__slice_str(TOO_MANY_RUNS));
+    if ((is_late && !is_resting) || !cake__route_wait(route, !is_resting, false))
+        cake__hosted_reject(route, cake__slice_str(is_resting ? LATE_RUN : TOO_MANY_RUNS));
     return false;
 }
 
 /* ---- Attempts ---------------------------------------------------------------------------------------------------- */
 
-/* The runs of other routes may not need the shard that holds this route up. */
+/* The route keeps its turn only for an obstacle that ends soon. */
 static void conclude(cake__routing_t *route, const cake__route_part_t *obstacle)
 {
-    if (obstacle != NULL &&
-        ((obstacle->wait_notes & CAKE__IS_OVERDUE) != 0 || !cake__coordinator_reaches(route, obstacle->shard))) {
-        route->hosting.exclusivity.needs_all = true;
+    if (obstacle != NULL && (obstacle->wait_notes & CAKE__IS_OVERDUE) != 0)
+        cake__exclusive_note_need(route, obstacle->shard);
+    if (obstacle != NULL && (obstacle->wait_notes & (CAKE__IS_QUEUED | CAKE__IS_UNTIMELY)) == 0)
         cake__exclusive_end_turn(route);
-    }
     cake__hosted_conclude(route, obstacle);
 }
 
-static void leave_out(cake__routing_t *route, cake__route_part_t *part)
+static bool is_needed(const cake__route_part_t *part)
 {
-    cake__exclusivity_t *exclusivity = &route->hosting.exclusivity;
+    const cake__exclusivity_t *exclusivity = &part->route->hosting.exclusivity;
+    return exclusivity->has_needed_shard && exclusivity->needed_shard == part->shard;
+}
+
+static uint32_t find_dbs(const cake__route_part_t *part)
+{
     const cake__bucket_set_t none = {{0}};
-    exclusivity->lacks_shard = true;
+    uint32_t dbs = CAKE__ANY_SHARD;
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
-        const cake__bucket_set_t owned = cake__buckets_of(cake__route_maps(route), db, part->shard);
-        exclusivity->lacking_dbs |= (uint32_t)(memcmp(&owned, &none, sizeof owned) != 0) << db;
+        const cake__bucket_set_t owned = cake__buckets_of(cake__route_maps(part->route), db, part->shard);
+        dbs |= (uint32_t)(memcmp(&owned, &none, sizeof owned) != 0) << db;
     }
-    cake__route_remove_part(part);
+    return dbs & (CAKE__ANY_SHARD | part->route->consistent->dbs);
 }
 
 /* Adds a part for each shard that has a leader. Returns false if the attempt has ended instead. */
@@ -94,18 +103,18 @@ static bool add_parts(cake__routing_t *route)
     route->decider = cake__route_part(route, route->hosting.host);
     (void)cake__route_part(route, CAKE__HOME);
     cake__route_cover(route, route->consistent->dbs);
-    exclusivity->lacks_shard = false;
     exclusivity->lacking_dbs = 0;
     if (route->err != 0) {
         cake__coordinator_fail(route, NULL, route->err);
         return false;
     }
     for (cake__route_part_t *part; (part = cake__coordinator_find_leaderless(route)) != NULL;) {
-        if (exclusivity->needs_all || part == route->decider) {
+        exclusivity->lacking_dbs |= find_dbs(part);
+        if (part == route->decider || is_needed(part) || (exclusivity->lacking_dbs & exclusivity->needed_dbs) != 0) {
             conclude(route, part);
             return false;
         }
-        leave_out(route, part);
+        cake__route_remove_part(part);
     }
     return true;
 }
@@ -116,8 +125,10 @@ static void end_run(cake__routing_t *route)
     (void)cake__coordinator_review(route);
     const bool has_committed = route->decider->stage == CAKE__PART_ACCEPTED;
     const bool is_undone = !has_committed && !cake__may_have_decided(route->decider->err);
-    if (is_undone && cake__hosted_is_overdue(route) && cause->refusal != CAKE__REFUSED_VETOED &&
-        cake__coordinator_reaches(route, cause->shard))
+    if (route->hosting.exclusivity.has_read_too_much)
+        cake__hosted_reject(route, cake__slice_str(CAKE__READS_TOO_MUCH));
+    else if (is_undone && cake__hosted_is_overdue(route) && cause->refusal != CAKE__REFUSED_VETOED &&
+             cake__coordinator_reaches(route, cause->shard))
         cake__hosted_reject(route, cake__slice_str(LATE_RUN));
     else
         conclude(route, has_committed ? NULL : cause);
@@ -158,7 +169,7 @@ static void end_claims(cake__routing_t *route)
     (void)cake__coordinator_review(route);
     CAKE__PARTS_FOR_EACH(part, route)
     {
-        const bool is_passed = (part->wait_notes & CAKE__IS_OVERDUE) != 0 && !route->hosting.exclusivity.needs_all;
+        const bool is_passed = (part->wait_notes & CAKE__IS_OVERDUE) != 0 && !is_needed(part);
         if (is_passed)
             part->wait_notes = 0;
         else if (part->stage != CAKE__PART_ACCEPTED && (obstacle == NULL || obstacle->err == 0))

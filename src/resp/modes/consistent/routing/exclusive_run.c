@@ -26,6 +26,7 @@ typedef struct cake__exclusive_run {
     uint64_t start_ns;
     cake__swaps_t swaps;
     cake__buf_t results;
+    uint64_t result_bytes; /* The results of all calls have this size so far. */
     member_t *host;
     member_t members[]; /* The members have the order of the route's parts. */
 } run_t;
@@ -80,7 +81,9 @@ static void undo(run_t *run, cake__route_part_t *cause)
         return;
     run->cause = cause;
     env->ops->timer_cancel(env, &run->timer);
-    cake__stops_note(run->route, cake__now_ns(env) - run->start_ns);
+    const uint64_t duration_ns = cake__now_ns(env) - run->start_ns;
+    cake__stops_note(run->route, duration_ns);
+    run->route->hosting.exclusivity.rest_ns = run->start_ns + 2 * duration_ns;
     MEMBERS_FOR_EACH(member, run)
     {
         if (member->call != NULL)
@@ -110,13 +113,19 @@ static void on_tick(void *arg)
 
 /* ---- Phases ------------------------------------------------------------------------------------------------------ */
 
+/* The result of a single owner changes its buffer instead of being copied. */
 static void resume_host(run_t *run)
 {
     cake__buf_reuse(&run->results);
     MEMBERS_FOR_EACH(member, run)
     {
-        if (member != run->host)
+        if (member != run->host && run->results.len == 0 && run->results.err == 0) {
+            const cake__buf_t empty = run->results;
+            run->results = member->received;
+            member->received = empty;
+        } else if (member != run->host) {
             cake__put_bytes(&run->results, member->received.data, member->received.len);
+        }
         cake__buf_reuse(&member->received);
     }
     run->phase = HOST_RUNS;
@@ -126,14 +135,19 @@ static void resume_host(run_t *run)
         send_message(run, run->host, CAKE__PIECE_COMPLETE, cake__buf_slice(&run->results));
 }
 
-/* Returns whether a call needs a shard that the run has left out. */
+/* Returns whether a call needs a shard that the run has left out. The next attempt then waits for that shard. */
 static bool lacks_owner(run_t *run, const cake__remote_call_t *call, unsigned origin, uint16_t owner)
 {
-    const cake__exclusivity_t *exclusivity = &run->route->hosting.exclusivity;
-    if (!cake__is_for_all_shards(call))
-        return find_member(run, owner) == NULL;
-    return call->kind == CAKE__REMOTE_SWAP || call->key.len > 0 ? exclusivity->lacks_shard
-                                                                : (exclusivity->lacking_dbs >> origin & 1) != 0;
+    cake__exclusivity_t *exclusivity = &run->route->hosting.exclusivity;
+    if (cake__is_for_all_shards(call)) {
+        exclusivity->needed_dbs |=
+            call->kind == CAKE__REMOTE_SWAP || call->key.len > 0 ? CAKE__ANY_SHARD : 1u << origin;
+        return (exclusivity->needed_dbs & exclusivity->lacking_dbs) != 0;
+    }
+    if (find_member(run, owner) != NULL)
+        return false;
+    cake__exclusive_note_need(run->route, owner);
+    return true;
 }
 
 /* If the maps have changed since the start, the next attempt has the new ones. */
@@ -150,9 +164,7 @@ static void pass_call(run_t *run)
     const bool is_global = cake__is_for_all_shards(&call);
     const unsigned origin = cake__swaps_origin(&run->swaps, call.db);
     const uint16_t owner = is_global ? CAKE__HOME : cake__route_owner(route, origin, call.key);
-    const bool is_lacking = lacks_owner(run, &call, origin, owner);
-    route->hosting.exclusivity.needs_all |= is_lacking;
-    if (is_lacking || (!is_global && owner == route->decider->shard)) {
+    if (lacks_owner(run, &call, origin, owner) || (!is_global && owner == route->decider->shard)) {
         undo(run, route->decider);
         return;
     }
@@ -212,7 +224,9 @@ static void take_piece(run_t *run, member_t *member, uint64_t sequence, const ca
     const bool may_be_final = member == run->host && run->phase == HOST_RUNS;
     if (!is_blank)
         cake__put_bytes(&member->received, piece->bytes.data, piece->bytes.len);
-    if (sequence != member->sequence++ || member->received.err != 0 ||
+    run->result_bytes += member == run->host ? 0 : piece->bytes.len;
+    run->route->hosting.exclusivity.has_read_too_much = run->result_bytes > CAKE__REMOTE_BYTES_MAX;
+    if (sequence != member->sequence++ || member->received.err != 0 || run->result_bytes > CAKE__REMOTE_BYTES_MAX ||
         (!is_blank && (!member->is_awaited || !cake__piece_is_blank(&member->unsent))) ||
         (piece->kind == CAKE__PIECE_FINAL && !may_be_final)) {
         undo(run, part_of(run, member));

@@ -19,6 +19,13 @@ void cake__exclusive_start(cake__routing_t *route);
 /* Lets the next route of this node have an exclusive run, if it is this route's turn. */
 void cake__exclusive_end_turn(cake__routing_t *route);
 
+/* Makes the next attempts wait for the leader of this shard, and for all its locks. */
+static inline void cake__exclusive_note_need(cake__routing_t *route, uint16_t shard)
+{
+    route->hosting.exclusivity.needed_shard = shard;
+    route->hosting.exclusivity.has_needed_shard = true;
+}
+
 /* exclusive_run.c */
 /* Sends the items of all parts. The route takes its step when all verdicts have arrived. Returns false if there is no
  * memory. A run that is undone before any verdict has the host as its cause. */

@@ -27,6 +27,7 @@
 #define BUNDLE_ROUNDS    32u /* A bundle gives up after this many rounds. */
 #define PAYING_CALLS     4u  /* A round pays if it adds so many calls, and one for each REPEATED_CALLS. */
 #define REPEATED_CALLS   100u
+#define CALL_NS          100000u /* A call in an exclusive run takes about this long, besides two round trips. */
 
 /* The error for a timeout blames the size of a script if the script has run this many rounds without waiting, or has
  * sent this many bytes of commands. If it had to wait in the second half of its time, the error blames the shard. */
@@ -158,7 +159,7 @@ static void find_owners(cake__routing_t *route)
     cake__reader_t calls = read_calls(hosting);
     cake__swaps_t swaps = {0};
     uint32_t covered_dbs = 0;
-    size_t len = hosting->certain_count = 0;
+    size_t len = hosting->certain_count = hosting->call_count = 0;
     for (cake__remote_call_t call; cake__remote_call_read(&calls, &call);
          len = report->calls.len - cake__reader_left(&calls)) {
         const bool is_global = cake__is_for_all_shards(&call);
@@ -169,6 +170,7 @@ static void find_owners(cake__routing_t *route)
             report->is_doubtful = true;
             break;
         }
+        hosting->call_count++;
         hosting->certain_count += len < report->certain_len;
         cake__put_u16(&route->trail, owner);
         if (is_global)
@@ -271,9 +273,7 @@ static void send_transcript(cake__routing_t *route)
 {
     const int err = route->hosting.transcript.err;
     if (err == CAKE_ETOOBIG)
-        cake__hosted_reject(route,
-                            cake__slice_str("-ERR the command, script or transaction reads more than 128 MiB from "
-                                            "other shards; nothing was written. Give the keys the same hash tag\r\n"));
+        cake__hosted_reject(route, cake__slice_str(CAKE__READS_TOO_MUCH));
     else if (err != 0)
         cake__coordinator_fail(route, route->decider, err);
     else
@@ -481,7 +481,16 @@ static void begin_calls(cake__routing_t *route)
 
 /* ---- The host ---------------------------------------------------------------------------------------------------- */
 
-/* The first two rounds after an obstacle only restore the earlier results, so they do not count. */
+static uint64_t estimate_exclusive_run_ns(const cake__routing_t *route)
+{
+    uint64_t trip_ns = 0;
+    CAKE__SHARDS_FOR_EACH(shard, &route->consistent->sharding)
+    trip_ns = cake__max_u64(trip_ns, cake__executor_trip_ns(&shard->executor));
+    return route->hosting.call_count * (CALL_NS + 2 * trip_ns);
+}
+
+/* Rates the previous round, unless it was one of the two that restore the results after an obstacle. Independent calls
+ * also need their round trips in an exclusive run, so the rounds continue until they have taken as long as that run. */
 static bool needs_exclusive_run(cake__routing_t *route)
 {
     cake__hosting_t *hosting = &route->hosting;
@@ -489,7 +498,8 @@ static bool needs_exclusive_run(cake__routing_t *route)
     hosting->poor_rounds += hosting->rounds > hosting->obstructed_rounds + 3 && hosting->certain_count < paying_count;
     hosting->earlier_count = hosting->certain_count;
     return hosting->poor_rounds >= route->consistent->sharding.poor_rounds_max && !route->is_bundle &&
-           route->gets_wakeups && cake__store_may_ask(route->consistent->store, CAKE__FEATURE_EXCLUSIVE_RUNS);
+           now_ns(route) - route->start_ns >= estimate_exclusive_run_ns(route) && route->gets_wakeups &&
+           cake__store_may_ask(route->consistent->store, CAKE__FEATURE_EXCLUSIVE_RUNS);
 }
 
 static void end_rounds(cake__routing_t *route)

@@ -4,6 +4,10 @@
 
 #include "resp/modes/consistent/routing/coordinator.h"
 
+#define CAKE__READS_TOO_MUCH                                                                                           \
+    "-ERR the command, script or transaction reads more than 128 MiB from other shards; nothing was written. "         \
+    "Give the keys the same hash tag\r\n"
+
 /* These three functions fill in the envelope and the item of a part. */
 void cake__hosted_address_host(cake__route_part_t *part);
 void cake__hosted_address_owner(cake__route_part_t *part);

@@ -45,13 +45,20 @@ typedef enum cake__route_isolation {
     CAKE__HOSTED,      /* The decider runs the whole item, and finds out which other parts it needs. */
 } cake__route_isolation_t;
 
+#define CAKE__ANY_SHARD (1u << CAKE_REDIS_DBS_MAX)
+
 /* A route whose rounds have not paid keeps this state across its attempts (exclusive_run.h). */
 typedef struct cake__exclusivity {
     char name[CAKE__STOP_NAME_BYTES]; /* The name is empty as long as the unit runs in rounds. */
     bool awaits_turn;
-    bool needs_all;   /* A run has needed a missing shard or an overdue lock, so the next run waits for all of those. */
-    bool lacks_shard; /* The current attempt leaves out a shard. Such shards have buckets of lacking_dbs. */
+    uint64_t rest_ns; /* The next attempt waits until this time, so that the shards serve other requests. */
+    /* The current attempt leaves out shards with buckets of these databases. Each such shard adds CAKE__ANY_SHARD. */
     uint32_t lacking_dbs;
+    /* An earlier run has needed all shards of these databases, and this shard if has_needed_shard is true. */
+    uint32_t needed_dbs;
+    uint16_t needed_shard;
+    bool has_needed_shard;
+    bool has_read_too_much;
     cake__swaps_t swaps;             /* The latest complete run has made these swaps. */
     struct cake__exclusive_run *run; /* The pointer is NULL between the runs. */
 } cake__exclusivity_t;
@@ -77,7 +84,8 @@ typedef struct cake__hosting {
     bool has_obstacle;          /* The shard `obstacle` was the latest to hold the unit up or to fail its guesses. */
     uint16_t obstacle;
     uint64_t awaited_key; /* The latest obstacle was the key with this hash, unless the hash is 0. */
-    size_t certain_count; /* So many calls of the latest report do not depend on a guess. */
+    size_t call_count;    /* The latest divided report has this many calls. */
+    size_t certain_count; /* So many of those calls do not depend on a guess. */
     size_t earlier_count; /* The previous report had this many such calls. */
     unsigned poor_rounds;
     unsigned wasted_prepares;
