@@ -54,9 +54,10 @@ static void rounds_that_pay_continue(void **state)
     fixture_t fixture;
     open_fixture(&fixture);
     assert_script(&fixture, "for i=1,50 do R('HSET',far,i,i+1) end return 1", ":1;");
+    cake__host_slow(cake__world_host(fixture.site.test.voting.cluster.world, 2), CAKE_NS_PER_MS);
     assert_script(
         &fixture,
-        "local k=1 while k do k=R('HGET',far,k) for i=1,9 do R('HGET',other,k or 0) R('DEL',own) R('DEL',own) end end",
+        "local k=1 while k do k=R('HGET',far,k) for i=1,4 do R('HGET',other,k or 0) R('DEL',own) R('DEL',own) end end",
         "$-1;");
     assert_true(fixture.rounds >= 50);
     assert_int_equal(count_runs(&fixture), 0);
@@ -253,8 +254,9 @@ static void other_clients_run_between_many_runs(void **state)
     const uint64_t runs = count_runs(&fixture);
     test_pipeline_t *write = new_pipeline(&fixture.site);
     write->consistent = consistent_of(&fixture.site, 3);
-    queue_command(write, "MSET %s 1 %s 1", key_on(&fixture.site, 1, 5).text, fixture.other.text);
-    assert_replies(&fixture.site, write, "+OK;");
+    queue_script(&fixture, write,
+                 "R('DEL',own..1) R('PERSIST',own) return R('INCRBY',other,R('INCRBY',other,R('INCR',other)))");
+    assert_replies(&fixture.site, write, ":4;");
     assert_in_range(count_runs(&fixture) - runs, 1, 3);
     for (size_t i = 0; i < CAKE_COUNT_OF(pipelines); i++)
         assert_replies(&fixture.site, pipelines[i], "$-1;");
@@ -324,9 +326,14 @@ static void the_shards_serve_others_between_undone_runs(void **state)
     start_pipeline(rename);
     while (state_on(&fixture, 3)->transfers.held_until_ns == 0)
         wait_ms(&fixture.site.test, 1);
-    assert_script(&fixture, "for i=1,4 do R('INCR',own) R('INCR',far) end return R('EXISTS',other)", ":0;");
+    test_pipeline_t *pipeline =
+        start_script(&fixture, "for i=1,9 do R('INCR',own) R('INCR',far) end return R('EXISTS',other)");
+    while (sharding_of(&fixture)->stops[1].runs == 0)
+        wait_ms(&fixture.site.test, 1);
+    wait_ms(&fixture.site.test, sharding_of(&fixture)->stops[1].duration_ns / CAKE_NS_PER_MS - 10);
+    assert_null(pipeline->route->hosting.exclusivity.run);
+    finish(&fixture, pipeline, ":0;");
     assert_replies(&fixture.site, rename, "+OK;");
-    assert_in_range(count_runs(&fixture), 3, 4);
     test_close(&fixture.site.test);
 }
 
