@@ -7,10 +7,12 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#define PIECE_MAX   20000u
-#define LATENESS_NS (1500 * CAKE_NS_PER_MS)
-#define SERVICE     "streams"
-#define NUMBER      "stream-number" /* a header */
+#define PIECE_MAX    20000u
+#define LATENESS_NS  (1500 * CAKE_NS_PER_MS)
+#define WINDOW_BYTES (256u << 10) /* A simulated connection carries this much in each round trip. */
+#define SETUP_TRIPS  4u
+#define SERVICE      "streams"
+#define NUMBER       "stream-number" /* a header */
 
 struct cake__streaming {
     cake__trial_t *trial;
@@ -205,6 +207,12 @@ static void on_cancel(void *arg)
     cake_call_cancel(streaming->call);
 }
 
+/* Without faults, a stream of this size ends within this time. */
+static uint64_t needed_ms(const cake__trial_t *trial, size_t size)
+{
+    return 2 * (SETUP_TRIPS + size / WINDOW_BYTES) * trial->plan.latency_max_ns / CAKE_NS_PER_MS;
+}
+
 static cake__streaming_t *new_streaming(cake__trial_t *trial, const cake__trial_node_t *node)
 {
     cake__streaming_t *streaming = cake__sim_alloc(sizeof *streaming);
@@ -221,6 +229,7 @@ static cake__streaming_t *new_streaming(cake__trial_t *trial, const cake__trial_
                                      .starts = node->starts,
                                      .was_disturbed = node->is_slow || node->is_paused,
                                      .is_done = true}; /* until it is under way */
+    streaming->timeout_ms = cake__max_u64(streaming->timeout_ms, needed_ms(trial, streaming->size));
     trial->streaming[trial->streaming_count++] = streaming;
     return streaming;
 }
