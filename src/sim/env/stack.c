@@ -36,7 +36,11 @@ struct cake__sim_stack {
     void *arg;
 };
 
-static _Thread_local cake__sim_stack_t *entered; /* makecontext cannot pass a pointer. */
+/* makecontext passes only integers, so the pointer travels in two halves. */
+typedef union {
+    cake__sim_stack_t *stack;
+    unsigned halves[2];
+} argument_t;
 
 static void arrive(const side_t *here, side_t *origin)
 {
@@ -62,9 +66,9 @@ static void change_sides(side_t *from, side_t *to)
     (void)uselocale(locale);
 }
 
-static void run_functions(void)
+static void run_functions(unsigned first, unsigned second)
 {
-    cake__sim_stack_t *stack = entered;
+    cake__sim_stack_t *stack = (argument_t){.halves = {first, second}}.stack;
     arrive(&stack->own, &stack->caller);
     for (;;) {
         stack->fn(stack->arg);
@@ -73,11 +77,14 @@ static void run_functions(void)
     }
 }
 
-static void init_context(ucontext_t *context, uint8_t *bottom)
+static void init_context(cake__sim_stack_t *stack)
 {
+    ucontext_t *context = &stack->own.context;
+    argument_t argument = {.halves = {0}};
+    argument.stack = stack;
     (void)getcontext(context);
-    context->uc_stack = (stack_t){.ss_sp = bottom, .ss_size = STACK_BYTES};
-    makecontext(context, run_functions, 0);
+    context->uc_stack = (stack_t){.ss_sp = stack->mapping + GUARD_BYTES, .ss_size = STACK_BYTES};
+    makecontext(context, (void (*)(void))run_functions, 2, argument.halves[0], argument.halves[1]);
 }
 
 cake__sim_stack_t *cake__sim_stack_new(void)
@@ -90,7 +97,7 @@ cake__sim_stack_t *cake__sim_stack_new(void)
     stack->own.bottom = stack->mapping + GUARD_BYTES;
     stack->own.size = STACK_BYTES;
     stack->own.fiber = __tsan_create_fiber != NULL ? __tsan_create_fiber(0) : NULL;
-    init_context(&stack->own.context, stack->mapping + GUARD_BYTES);
+    init_context(stack);
     return stack;
 }
 
@@ -112,7 +119,6 @@ bool cake__sim_stack_run(cake__sim_stack_t *stack, cake_event_fn fn, void *arg)
     stack->fn = fn;
     stack->arg = arg;
     stack->caller.fiber = __tsan_get_current_fiber != NULL ? __tsan_get_current_fiber() : NULL;
-    entered = stack;
     change_sides(&stack->caller, &stack->own);
     return stack->fn == NULL;
 }
