@@ -141,8 +141,8 @@ def test_scripts_cover_databases_and_fail_as_a_whole(cluster):
               repeat local page = redis.call('SCAN', cursor, 'COUNT', 1000) cursor, count = page[1], count + #page[2]
               until cursor == '0' return {count, #redis.call('KEYS', 'k799*'), #redis.call('RANDOMKEY') > 1}"""
     assert run_long_command(client, "EVAL", scan, 0) == [8000, 11, 1]
-    error = str(client("EVAL", "for i = 1, 1000000 do redis.call('SET', 'k' .. i, 0) end", 0))
-    # A slow machine reaches a timeout before the limit on writes. The script must have no effect in either case.
+    error = str(client("EVAL", "for i = 1, 1000 do redis.call('SET', 'k' .. i, 0) end string.rep('x', 1e9)", 0))
+    # A slow machine reaches a timeout before the limit on memory. The script must have no effect in either case.
     assert has_reached_limit(error), error
     assert client("MGET", "k1", "k2", "k3") == [b"1", b"2", b"3"]
     assert plain("EVAL", "redis.call('SELECT', 0) return redis.call('MGET', 'k1', 'k2', 'k3')", 0) == [b"1", b"2", b"3"]

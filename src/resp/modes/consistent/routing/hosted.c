@@ -609,7 +609,7 @@ static void renew_time(cake__routing_t *route)
 
 void cake__hosted_conclude(cake__routing_t *route, const cake__route_part_t *obstacle)
 {
-    const bool is_host = obstacle == route->decider;
+    const bool is_host = obstacle != NULL && obstacle->shard == route->decider->shard;
     if (obstacle == NULL) {
         accept_run(route);
     } else if (obstacle->err != 0 || (obstacle->refusal == CAKE__REFUSED_VETOED && !is_host)) {
