@@ -617,6 +617,8 @@ static void await_lasting_lock(bool has_wakeups)
     test_pipeline_t *pipeline = new_pipeline(&fixture.site);
     queue_command(pipeline, "PUBLISH news 1");
     queue_script(&fixture, pipeline, "R('INCR',own) R('INCR',own) R('INCR',far)");
+    for (start_pipeline(pipeline); !pipeline->is_done; wait_ms(&fixture.site.test, 10))
+        assert_null(consistent_of(&fixture.site, 1)->sharding.exclusive_route);
     assert_replies(&fixture.site, pipeline, ":0;failed;");
     wait_ms(&fixture.site.test, 2000);
     close_fixture(&fixture);
