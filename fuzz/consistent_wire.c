@@ -121,6 +121,13 @@ static void check_envelopes(cake_slice_t bytes)
         cake__put_bytes(&second, bytes.data, bytes.len);
         assert_equal_and_free(&first, &second);
     }
+    cake__dialog_request_t request;
+    if (cake__dialog_request_decode(bytes, &request)) {
+        cake__dialog_request_begin(&request, &first);
+        cake__put_bytes(&first, request.piece.bytes.data, request.piece.bytes.len);
+        cake__put_bytes(&second, bytes.data, bytes.len);
+        assert_equal_and_free(&first, &second);
+    }
     for (cake__reader_t replies = cake__reader(bytes.data, bytes.len); cake__reader_left(&replies) > 0;)
         CAKE_ASSERT(cake__reply_take(&replies).len > 0 || replies.err != 0);
 }

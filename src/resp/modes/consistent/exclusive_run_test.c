@@ -75,6 +75,21 @@ static void many_independent_calls_stay_in_their_rounds(void **state)
     close_fixture(&fixture);
 }
 
+/* A guess never passes SCAN, so no report shows the deletions before the loop has ended. */
+static void independent_calls_after_a_chain_return_to_the_rounds(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    assert_script(&fixture, "for i=1,20000 do R('SET',i,i) end return 1", ":1;");
+    assert_script(&fixture,
+                  "local c,t='0',{} repeat local p=R('SCAN',c,'COUNT',150) c,t[#t+1]=p[1],p[2] until c=='0' "
+                  "for _,p in ipairs(t) do for _,k in ipairs(p) do R('DEL',k) end end",
+                  "$-1;");
+    assert_int_equal(count_runs(&fixture), 1);
+    assert_script(&fixture, "return R('DBSIZE')", ":0;");
+    close_fixture(&fixture);
+}
+
 static void a_script_need_not_be_deterministic(void **state)
 {
     fixture_t fixture;
@@ -126,7 +141,7 @@ static void an_endless_script_reaches_its_time_limit(void **state)
     fixture_t fixture;
     open_impatient_fixture(&fixture);
     assert_script(&fixture, ENDLESS, "-ERR the script exceeded the time limit ;");
-    assert_int_equal(count_runs(&fixture), 1); /* The shard of node 1 has waited without any call. */
+    assert_int_equal(count_runs(&fixture), 2); /* Only the first run has a budget. Node 1 has waited without a call. */
     assert_script(&fixture, "return R('EXISTS',own,far)", ":0;");
     close_fixture(&fixture);
 }
@@ -353,6 +368,7 @@ int main(void)
         cmocka_unit_test(a_chain_of_calls_runs_once),
         cmocka_unit_test(rounds_that_pay_continue),
         cmocka_unit_test(many_independent_calls_stay_in_their_rounds),
+        cmocka_unit_test(independent_calls_after_a_chain_return_to_the_rounds),
         cmocka_unit_test(a_script_need_not_be_deterministic),
         cmocka_unit_test(a_scan_sees_the_changes_of_its_own_run),
         cmocka_unit_test(large_calls_and_results_travel_in_pieces),

@@ -1,10 +1,12 @@
 /* dialog.h: the messages of an exclusive run (routing/exclusive_run.h), which bypass the groups.
  *
- * Each leader holds a *dialog* with the client's node. The leader sends a message, and waits for the answer:
+ * The leader of each shard holds a *dialog* with the client's node. The leader sends a message, and waits for the
+ * answer. Its first message is empty, and says that the shard has stopped all other work.
  *
- *      owner   sends nothing, and then the result of each call    receives a call, or the final order to prepare
- *      host    sends nothing, then each call, and a final nothing receives nothing, each result, and the final order to
- *                                                                 decide, which has a u8 cake__transcript_state_t
+ *      An owner then receives a call, and sends its result. A final answer without bytes orders the owner to prepare.
+ *      The host receives an empty answer, and runs the script. It sends each call, and receives its result. After the
+ *      script, the host sends a final message without bytes. The final answer, a u8 cake__transcript_state_t, allows the
+ *      host to commit.
  *
  * The leader makes the RPCs, so their timeout detects a node that has failed. Each request and each response carries a
  * piece of a message. An empty partial piece only shows that its sender is alive. A failed RPC ends the dialog.
@@ -30,6 +32,13 @@ typedef struct cake__piece {
     cake_slice_t bytes;
 } cake__piece_t;
 
+typedef struct cake__dialog_request {
+    uint64_t id;
+    uint16_t shard;
+    uint64_t sequence; /* The leader has sent this many earlier requests since it began to run the item. */
+    cake__piece_t piece;
+} cake__dialog_request_t;
+
 /* Takes the next piece of a message from *rest, and leaves an empty partial piece there after the last one. */
 static inline cake__piece_t cake__piece_take(cake__piece_t *rest, size_t most_bytes)
 {
@@ -52,6 +61,26 @@ static inline cake__piece_t cake__piece_read(cake__reader_t *reader)
 {
     const cake__piece_kind_t kind = (cake__piece_kind_t)cake__get_at_most(reader, CAKE__PIECE_FINAL);
     return (cake__piece_t){kind, cake__get_rest(reader)};
+}
+
+/* The bytes of the piece have to follow. */
+static inline void cake__dialog_request_begin(const cake__dialog_request_t *request, cake__buf_t *out)
+{
+    cake__put_u64(out, request->id);
+    cake__put_u16(out, request->shard);
+    cake__put_u64(out, request->sequence);
+    cake__put_u8(out, (uint8_t)request->piece.kind);
+}
+
+/* Returns false if the bytes are malformed. The result points into those bytes. */
+static inline bool cake__dialog_request_decode(cake_slice_t bytes, cake__dialog_request_t *out)
+{
+    cake__reader_t reader = cake__reader(bytes.data, bytes.len);
+    out->id = cake__get_u64(&reader);
+    out->shard = cake__get_u16(&reader);
+    out->sequence = cake__get_u64(&reader);
+    out->piece = cake__piece_read(&reader);
+    return reader.err == 0;
 }
 
 #endif

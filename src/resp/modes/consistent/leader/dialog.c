@@ -1,7 +1,7 @@
 #include "resp/modes/consistent/leader/runner.h"
 #include "store/frontend.h"
 
-/* An exchange is one RPC. The event loop thread makes it, while the worker waits at the gate. */
+/* This struct describes one RPC. Only the event loop thread can send it, so the worker waits at the gate meanwhile. */
 typedef struct {
     cake__runner_t *runner;
     cake__piece_t piece;
@@ -36,10 +36,9 @@ static void send_request(void *arg)
     cake__runner_t *runner = exchange->runner;
     const cake__envelope_t *envelope = &runner->shard_state.invocation.envelope;
     cake__buf_t head = {.alloc = runner->context.alloc};
-    cake__put_u64(&head, envelope->id);
-    cake__put_u16(&head, runner->shard_state.number);
-    cake__put_u64(&head, runner->shard_state.dialog.sequence++);
-    cake__put_u8(&head, (uint8_t)exchange->piece.kind);
+    cake__dialog_request_begin(&(cake__dialog_request_t){envelope->id, runner->shard_state.number,
+                                                         runner->shard_state.dialog.sequence++, exchange->piece},
+                               &head);
     const cake_slice_t parts[] = {cake__buf_slice(&head), exchange->piece.bytes};
     const int err = head.err != 0 ? head.err
                                   : cake__store_call_path(runner->context.store, runner->node_id,
@@ -75,9 +74,10 @@ bool cake__dialog_send(cake__runner_t *runner, cake__piece_kind_t kind, cake_sli
     return true;
 }
 
-/* A unit that starts again has lost its earlier calls. The node notices that by the sequence. */
-bool cake__dialog_open(cake__runner_t *runner)
+/* If the leader runs the same item a second time, the changes of its earlier calls have been rolled back. The sequence
+ * number starts at 0 again, so the client's node notices that. */
+void cake__dialog_open(cake__runner_t *runner)
 {
     runner->shard_state.dialog.sequence = 0;
-    return cake__dialog_send(runner, CAKE__PIECE_COMPLETE, cake__slice(NULL, 0));
+    (void)cake__dialog_send(runner, CAKE__PIECE_COMPLETE, cake__slice(NULL, 0));
 }

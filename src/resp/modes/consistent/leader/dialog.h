@@ -14,10 +14,11 @@ typedef struct cake__dialog {
     cake__piece_kind_t answer_kind;
 } cake__dialog_t;
 
-/* Both functions wait for the answer of the client's node. They return false after a refusal if the run is undone. */
+/* Both functions wait for the answer of the client's node. If the node has given up the run, they refuse the item. */
 
 /* Begins the dialog of the current unit. */
-bool cake__dialog_open(struct cake__runner *runner);
+void cake__dialog_open(struct cake__runner *runner);
+/* Returns false after a refusal. */
 bool cake__dialog_send(struct cake__runner *runner, cake__piece_kind_t kind, cake_slice_t message);
 
 #endif

@@ -531,7 +531,7 @@ void cake__guard_begin_unit(cake__runner_t *runner)
     runner->context.event_alias =
         aliases[invocation->envelope.event_alias < CAKE_COUNT_OF(aliases) ? invocation->envelope.event_alias : 0];
     if (cake__is_exclusive(&runner->shard_state))
-        (void)cake__dialog_open(runner);
+        cake__dialog_open(runner);
 }
 
 bool cake__guard_is_veto(const cake__runner_t *runner, cake_slice_t reply)

@@ -163,6 +163,19 @@ static void widen_sandbox(cake__runner_t *runner, cake_slice_t result)
     }
 }
 
+/* Returns whether the unit is in an exclusive run, and has received the true result of each call so far. */
+static bool has_true_results(const cake__runner_t *runner)
+{
+    return cake__is_exclusive(&runner->shard_state) && runner->shard_state.host.diverged_count == 0;
+}
+
+static bool has_spent_budget(const cake__runner_t *runner)
+{
+    const uint64_t budget_ms = runner->shard_state.invocation.envelope.budget_ms;
+    const uint64_t elapsed_ns = cake__now_ns(runner->context.store->env) - runner->context.phase.now_ns;
+    return budget_ms != 0 && elapsed_ns / CAKE_NS_PER_MS >= budget_ms;
+}
+
 /* The owner gets the call as a string, as in a report. */
 static cake_slice_t await_result(cake__runner_t *runner, size_t call_at)
 {
@@ -184,7 +197,7 @@ cake_slice_t cake__host_call(cake__runner_t *runner)
         cake__put_string(&host->calls, call);
         cake__txn_fail(&runner->context.txn, host->calls.err);
         host->call_count++;
-        if (cake__is_exclusive(&runner->shard_state)) {
+        if (has_true_results(runner) && !has_spent_budget(runner)) {
             result = await_result(runner, call_at);
         } else if (host->diverged_count == 0 && is_confirmed(host) &&
                    cake__slice_equal(cake__get_string(&next, SIZE_MAX), call)) {
@@ -408,7 +421,7 @@ bool cake__host_admit_database(cake__runner_t *runner, cake__resp_call_t *call)
     call->substitute = run_on_all_shards;
     cake__reader_t unmatched = cake__host_of(runner)->unmatched;
     cake__remote_call_t next;
-    if (cake__is_exclusive(&runner->shard_state))
+    if (has_true_results(runner))
         return true;
     return cake__host_of(runner)->diverged_count == 0 &&
            runner->shard_state.invocation.envelope.verb == CAKE__VERB_DECIDE &&
@@ -525,10 +538,9 @@ void cake__host_end_unit(cake__runner_t *runner)
     host->report.has_matched = host->diverged_count == 0 && cake__reader_done(&host->unmatched);
     host->report.has_writes |= cake__runner_has_written(runner) || runner->context.messages.len > 0;
     host->report.needs_locks = txn->err != 0 && host->diverged_count == 0 && host->cutoff_ns != 0;
-    if (cake__is_exclusive(&runner->shard_state))
+    if (has_true_results(runner))
         await_prepares(runner);
-    const bool is_final = cake__runner_has_refused(runner) || host->is_killed ||
-                          cake__is_exclusive(&runner->shard_state) ||
+    const bool is_final = cake__runner_has_refused(runner) || host->is_killed || has_true_results(runner) ||
                           (txn->err != 0 ? host->cutoff_ns == 0 || awaits_worker(runner) : may_commit(runner));
     if (!is_final)
         report_calls(runner);

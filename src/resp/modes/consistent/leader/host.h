@@ -15,7 +15,8 @@
  * Guessed results may be wrong, and probed results may belong to different moments. A run on such results is therefore
  * confined to a *sandbox* of little time and work, and its failure is never final. Only locks grant the full limits.
  *
- * In an exclusive run (dialog.h), the host waits for the true result of each call, and never guesses. */
+ * In an exclusive run (dialog.h), the host waits for the true result of each call. If such a run has a budget of time,
+ * it diverges once that budget is spent, and ends with a report like any other run. */
 #ifndef CAKE_RESP_MODES_CONSISTENT_LEADER_HOST_H
 #define CAKE_RESP_MODES_CONSISTENT_LEADER_HOST_H
 

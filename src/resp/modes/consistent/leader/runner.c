@@ -174,6 +174,16 @@ static void run_command(cake__runner_t *runner, cake__resp_call_t *call)
         cake__txn_refuse(call->txn, "a read-only command has tried to write");
 }
 
+static void run_body(cake__runner_t *runner, const cake__item_t *item, bool is_transaction, cake__resp_call_t *call)
+{
+    if (item->type == CAKE__ITEM_CALLS)
+        cake__remote_calls_run(runner, item->body);
+    else if (is_transaction)
+        run_transaction(runner, item, call);
+    else
+        run_command(runner, call);
+}
+
 /* Only a command that is or was blocked needs its ranks. Such a command is the last one of its item. */
 static void record_attempt(cake__runner_t *runner, const cake__item_t *item, const cake__resp_call_t *call)
 {
@@ -232,12 +242,8 @@ static bool attempt_commands(cake__runner_t *runner, const cake__item_t *item, c
     cake__guard_begin_unit(runner);
     runner->command_count++;
     runner->author = item->author;
-    if (item->type == CAKE__ITEM_CALLS)
-        cake__remote_calls_run(runner, item->body);
-    else if (call.txn->err == 0 && args == NULL)
-        run_transaction(runner, item, &call);
-    else if (call.txn->err == 0)
-        run_command(runner, &call);
+    if (call.txn->err == 0) /* An exclusive run may have failed while it began. */
+        run_body(runner, item, args == NULL, &call);
     cake__listing_drop(&session->caller.listing);
     check_reply_size(runner);
     cake__txn_fail(call.txn, session->out.err != 0 ? session->out.err : session->caller.resume.err);

@@ -117,7 +117,7 @@ static inline bool cake__runner_is_entry_full(const cake__runner_t *runner)
     return runner->direct.effects.bytes.len >= runner->entry_bytes;
 }
 
-/* Large data travels in pieces of this size. */
+/* Returns how many bytes one message of a move, a transfer or an exclusive run should have. */
 static inline size_t cake__runner_piece_bytes(const cake__runner_t *runner)
 {
     return 8 * runner->loop_budget;

@@ -3,10 +3,17 @@
  *      the node's turn ──▶ all leaders: claim the shard ──▶ the run ──▶ owners: COMMIT ──▶ reply
  *
  * The claims let the present locks end, and keep two runs from waiting for each other's shards. A node has one run at
- * a time, which enters the queues as the youngest request, so a backlog of runs cannot starve other requests. */
+ * a time, which enters the queues as the youngest request, so a backlog of runs cannot starve other requests.
+ *
+ * A long chain of dependent calls may precede many independent ones, which rounds handle much faster. The first run of
+ * a script therefore has a budget of time. After that time, the host reports the calls so far and its guesses of the
+ * next ones, and the rounds continue from there. If those rounds do not pay either, the next run has no budget. */
 #include "group/group.h"
 #include "resp/modes/consistent/routing/exclusive_run.h"
 #include "store/frontend.h"
+
+#define BUDGET_PART  8u /* The budget is this fraction of the timeout. */
+#define TRIAL_ROUNDS 4u /* After a spent budget, so many further poor rounds lead to the next run. */
 
 #define NOT_RUN "-NOREPLICAS the command has not run, because "
 #define TOO_MANY_RUNS                                                                                                  \
@@ -119,12 +126,23 @@ static bool add_parts(cake__routing_t *route)
     return true;
 }
 
+static void return_to_rounds(cake__routing_t *route)
+{
+    cake__hosting_t *hosting = &route->hosting;
+    hosting->exclusivity.is_active = false;
+    hosting->exclusivity.has_spent_budget = true;
+    hosting->poor_rounds = route->consistent->sharding.poor_rounds_max;
+    hosting->poor_rounds -= (unsigned)cake__min_u64(hosting->poor_rounds, TRIAL_ROUNDS);
+}
+
 static void end_run(cake__routing_t *route)
 {
     const cake__route_part_t *cause = cake__exclusive_run_end(route);
     (void)cake__coordinator_review(route);
     const bool has_committed = route->decider->stage == CAKE__PART_ACCEPTED;
     const bool is_undone = !has_committed && !cake__may_have_decided(route->decider->err);
+    if (cause->err == 0 && cause->refusal == CAKE__REFUSED_REMOTE)
+        return_to_rounds(route);
     if (route->hosting.exclusivity.has_read_too_much)
         cake__hosted_reject(route, cake__slice_str(CAKE__READS_TOO_MUCH));
     else if (is_undone && cake__hosted_is_overdue(route) && cause->refusal != CAKE__REFUSED_VETOED &&
@@ -157,6 +175,8 @@ static void begin_run(cake__routing_t *route)
             cake__hosted_address_owner(part);
         cake__hosted_ask_for_pins(part);
     }
+    if (!hosting->exclusivity.has_spent_budget)
+        route->decider->envelope.budget_ms = route->consistent->groups->options.timeout_ms / BUDGET_PART;
     route->step = end_run;
     if (hosting->new_owners.err != 0 || !cake__exclusive_run_begin(route))
         cake__coordinator_fail(route, NULL, CAKE_ENOMEM);

@@ -21,7 +21,7 @@ typedef struct cake__exclusive_run {
     cake__routing_t *route;
     phase_t phase;
     size_t awaited;            /* The phase ends after so many messages or verdicts. */
-    cake__route_part_t *cause; /* This part has undone the run, unless the pointer is NULL. */
+    cake__route_part_t *cause; /* The run has ended because of this shard, unless the pointer is NULL. */
     cake_timer_t timer;
     uint64_t start_ns;
     cake__swaps_t swaps;
@@ -73,8 +73,8 @@ static void send_message(run_t *run, member_t *member, cake__piece_kind_t kind, 
     respond(run, member);
 }
 
-/* Each leader that has not received its final message rolls its unit back. */
-static void undo(run_t *run, cake__route_part_t *cause)
+/* Ends the run, successfully or not. Each leader that has not received its final answer rolls its changes back. */
+static void end_dialogs(run_t *run, cake__route_part_t *cause)
 {
     cake_env_t *env = run->route->consistent->store->env;
     if (run->cause != NULL)
@@ -101,19 +101,19 @@ static void on_tick(void *arg)
     const bool is_late = cake__now_ns(env) - run->start_ns >= route->patience_ms * CAKE_NS_PER_MS;
     cake__timer_arm_ms(env, &run->timer, TICK_MS);
     if (cake__hosted_is_overdue(route))
-        undo(run, route->decider);
+        end_dialogs(run, route->decider);
     MEMBERS_FOR_EACH(member, run)
     {
         cake__route_part_t *part = part_of(run, member);
         if (!cake__coordinator_reaches(route, part->shard) || (is_late && member->sequence == 0))
-            undo(run, part);
+            end_dialogs(run, part);
         respond(run, member);
     }
 }
 
 /* ---- Phases ------------------------------------------------------------------------------------------------------ */
 
-/* The result of a single owner changes its buffer instead of being copied. */
+/* Passes the results of the owners to the host. The first result is moved, because it is usually the only one. */
 static void resume_host(run_t *run)
 {
     cake__buf_reuse(&run->results);
@@ -130,7 +130,7 @@ static void resume_host(run_t *run)
     }
     run->phase = HOST_RUNS;
     if (run->results.err != 0)
-        undo(run, run->route->decider);
+        end_dialogs(run, run->route->decider);
     else
         send_message(run, run->host, CAKE__PIECE_COMPLETE, cake__buf_slice(&run->results));
 }
@@ -158,14 +158,14 @@ static void pass_call(run_t *run)
     cake__reader_t reader = cake__reader(message.data, message.len);
     cake__remote_call_t call;
     if (!cake__remote_call_read(&reader, &call)) {
-        undo(run, route->decider);
+        end_dialogs(run, route->decider);
         return;
     }
     const bool is_global = cake__is_for_all_shards(&call);
     const unsigned origin = cake__swaps_origin(&run->swaps, call.db);
     const uint16_t owner = is_global ? CAKE__HOME : cake__route_owner(route, origin, call.key);
     if (lacks_owner(run, &call, origin, owner) || (!is_global && owner == route->decider->shard)) {
-        undo(run, route->decider);
+        end_dialogs(run, route->decider);
         return;
     }
     if (call.kind == CAKE__REMOTE_SWAP)
@@ -184,7 +184,7 @@ static void prepare_owners(run_t *run)
     cake__swaps_t *announced = &run->route->hosting.exclusivity.swaps;
     if (!cake__swaps_are_equal(announced, &run->swaps)) {
         *announced = run->swaps;
-        undo(run, run->route->decider);
+        end_dialogs(run, run->route->decider);
         return;
     }
     run->phase = OWNERS_PREPARE;
@@ -217,19 +217,27 @@ static void advance(run_t *run, bool has_host_finished)
     }
 }
 
-/* The first request of a unit has the sequence 0, so a unit that starts again, on any leader, undoes the run. */
-static void take_piece(run_t *run, member_t *member, uint64_t sequence, const cake__piece_t *piece)
+/* A leader that runs its item a second time begins with the sequence number 0 again, and so does its successor. */
+static bool is_expected(const run_t *run, const member_t *member, const cake__dialog_request_t *request)
 {
+    const bool may_speak = member->is_awaited && cake__piece_is_blank(&member->unsent);
+    const bool may_finish = member == run->host && run->phase == HOST_RUNS;
+    return member->call == NULL && request->sequence == member->sequence &&
+           (may_speak || cake__piece_is_blank(&request->piece)) &&
+           (may_finish || request->piece.kind != CAKE__PIECE_FINAL);
+}
+
+static void take_piece(run_t *run, member_t *member, const cake__piece_t *piece)
+{
+    cake__exclusivity_t *exclusivity = &run->route->hosting.exclusivity;
     const bool is_blank = cake__piece_is_blank(piece);
-    const bool may_be_final = member == run->host && run->phase == HOST_RUNS;
+    member->sequence++;
     if (!is_blank)
         cake__put_bytes(&member->received, piece->bytes.data, piece->bytes.len);
     run->result_bytes += member == run->host ? 0 : piece->bytes.len;
-    run->route->hosting.exclusivity.has_read_too_much = run->result_bytes > CAKE__REMOTE_BYTES_MAX;
-    if (sequence != member->sequence++ || member->received.err != 0 || run->result_bytes > CAKE__REMOTE_BYTES_MAX ||
-        (!is_blank && (!member->is_awaited || !cake__piece_is_blank(&member->unsent))) ||
-        (piece->kind == CAKE__PIECE_FINAL && !may_be_final)) {
-        undo(run, part_of(run, member));
+    exclusivity->has_read_too_much = run->result_bytes > CAKE__REMOTE_BYTES_MAX;
+    if (member->received.err != 0 || exclusivity->has_read_too_much) {
+        end_dialogs(run, part_of(run, member));
     } else if (piece->kind != CAKE__PIECE_PARTIAL) {
         member->is_awaited = false;
         run->awaited--;
@@ -242,20 +250,18 @@ static void take_piece(run_t *run, member_t *member, uint64_t sequence, const ca
 void cake__routes_serve_dialog(cake_rpc_call_t *call, cake__consistent_t *consistent)
 {
     const cake__routing_t *route = consistent->sharding.exclusive_route;
-    cake__reader_t reader = cake__reader(cake_rpc_body(call).data, cake_rpc_body(call).len);
-    const uint64_t id = cake__get_u64(&reader);
-    const uint16_t shard = cake__get_u16(&reader);
-    const uint64_t sequence = cake__get_u64(&reader);
-    const cake__piece_t piece = cake__piece_read(&reader);
-    run_t *run = route != NULL && route->id == id && reader.err == 0 ? route->hosting.exclusivity.run : NULL;
-    member_t *member = run != NULL && run->cause == NULL ? find_member(run, shard) : NULL;
-    if (member != NULL && member->call == NULL) {
+    cake__dialog_request_t request;
+    const bool is_current =
+        cake__dialog_request_decode(cake_rpc_body(call), &request) && route != NULL && route->id == request.id;
+    run_t *run = is_current ? route->hosting.exclusivity.run : NULL;
+    member_t *member = run != NULL && run->cause == NULL ? find_member(run, request.shard) : NULL;
+    if (member != NULL && is_expected(run, member, &request)) {
         member->call = call;
-        take_piece(run, member, sequence, &piece);
+        take_piece(run, member, &request.piece);
         return;
     }
     if (member != NULL)
-        undo(run, part_of(run, member));
+        end_dialogs(run, part_of(run, member));
     (void)cake_rpc_fail(call, CAKE_ECANCELED, NULL);
 }
 
@@ -266,7 +272,7 @@ void cake__exclusive_run_note_verdict(cake__route_part_t *part)
     run_t *run = part->route->hosting.exclusivity.run;
     if (run->phase != OWNERS_PREPARE || part == part->route->decider || part->err != 0 ||
         part->refusal != CAKE__ACCEPTED) {
-        undo(run, part);
+        end_dialogs(run, part);
         return;
     }
     run->awaited--;
@@ -309,7 +315,7 @@ bool cake__exclusive_run_begin(cake__routing_t *route)
         else
             cake__coordinator_vote(part, CAKE__VERB_PREPARE, cake__slice(NULL, 0));
         if (part->err != 0 || part->refusal != CAKE__ACCEPTED)
-            undo(run, part);
+            end_dialogs(run, part);
     }
     cake__buf_free(&data);
     return true;
@@ -320,7 +326,7 @@ cake__route_part_t *cake__exclusive_run_end(cake__routing_t *route)
 {
     run_t *run = route->hosting.exclusivity.run;
     cake__route_part_t *host = route->decider;
-    undo(run, host);
+    end_dialogs(run, host);
     cake__route_part_t *cause = run->phase == HOST_DECIDES ? host : run->cause;
     CAKE_ASSERT(run->phase == HOST_DECIDES || route->pending > 0 || host->err != 0 || host->refusal != CAKE__ACCEPTED);
     if (run->phase != HOST_DECIDES && cake__may_have_decided(host->err))

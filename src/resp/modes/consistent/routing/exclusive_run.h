@@ -14,7 +14,7 @@
 #include "resp/modes/consistent/routing/hosted.h"
 
 /* exclusive.c */
-/* Starts an attempt of a route whose only part is its host. */
+/* Starts the next attempt of the script, or waits until the other scripts of this node have had their runs. */
 void cake__exclusive_start(cake__routing_t *route);
 /* Lets the next route of this node have an exclusive run, if it is this route's turn. */
 void cake__exclusive_end_turn(cake__routing_t *route);
@@ -28,7 +28,7 @@ static inline void cake__exclusive_note_need(cake__routing_t *route, uint16_t sh
 
 /* exclusive_run.c */
 /* Sends the items of all parts. The route takes its step when all verdicts have arrived. Returns false if there is no
- * memory. A run that is undone before any verdict has the host as its cause. */
+ * memory. */
 bool cake__exclusive_run_begin(cake__routing_t *route);
 /* The verdict or the error of a part has arrived. */
 void cake__exclusive_run_note_verdict(cake__route_part_t *part);

@@ -507,6 +507,7 @@ static void end_rounds(cake__routing_t *route)
     cake__buf_free(&route->hosting.transcript);
     cake__buf_free(&route->hosting.bytes);
     route->hosting.report = (cake__host_report_t){0};
+    route->hosting.exclusivity.is_active = true;
     cake__coordinator_start(route);
 }
 
@@ -614,6 +615,8 @@ void cake__hosted_conclude(cake__routing_t *route, const cake__route_part_t *obs
         accept_run(route);
     } else if (obstacle->err != 0 || (obstacle->refusal == CAKE__REFUSED_VETOED && !is_host)) {
         fail_at(route, obstacle);
+    } else if (is_host && obstacle->refusal == CAKE__REFUSED_REMOTE) {
+        take_report(route);
     } else if (obstacle->refusal == CAKE__REFUSED_VETOED) {
         cake__coordinator_abort(route);
         cake__coordinator_answer(route);
@@ -629,10 +632,7 @@ static void end_run(cake__routing_t *route)
 {
     const cake__route_part_t *host = cake__coordinator_review(route);
     CAKE_ASSERT(host == NULL || host == route->decider);
-    if (host != NULL && host->err == 0 && host->refusal == CAKE__REFUSED_REMOTE)
-        take_report(route);
-    else
-        cake__hosted_conclude(route, host);
+    cake__hosted_conclude(route, host);
 }
 
 void cake__hosted_address_host(cake__route_part_t *part)
@@ -693,7 +693,7 @@ void cake__hosted_start(cake__routing_t *route)
     CAKE__SHARDS_FOR_EACH(shard, &route->consistent->sharding)
     hosting->lease_ms = cake__max_u64(hosting->lease_ms, find_lease_ms(shard->latency_ns));
     hosting->round_ns = now_ns(route);
-    if (hosting->exclusivity.name[0] != '\0')
+    if (hosting->exclusivity.is_active)
         cake__exclusive_start(route);
     else
         run_host(route, CAKE__VERB_RUN);

@@ -47,10 +47,12 @@ typedef enum cake__route_isolation {
 
 #define CAKE__ANY_SHARD (1u << CAKE_REDIS_DBS_MAX)
 
-/* A route whose rounds have not paid keeps this state across its attempts (exclusive_run.h). */
+/* A script that needs an exclusive run keeps this state across its attempts (exclusive_run.h). */
 typedef struct cake__exclusivity {
-    char name[CAKE__STOP_NAME_BYTES]; /* The name is empty as long as the unit runs in rounds. */
-    bool awaits_turn;
+    bool is_active;                   /* The next attempt is an exclusive run, and not a round. */
+    bool has_spent_budget;            /* An earlier run has taken so long that the script has returned to its rounds. */
+    char name[CAKE__STOP_NAME_BYTES]; /* The metrics count the runs under this name. */
+    bool awaits_turn;                 /* Another script of this node has its exclusive run first. */
     uint64_t rest_ns; /* The next attempt waits until this time, so that the shards serve other requests. */
     /* The current attempt leaves out shards with buckets of these databases. Each such shard adds CAKE__ANY_SHARD. */
     uint32_t lacking_dbs;
