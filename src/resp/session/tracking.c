@@ -210,17 +210,19 @@ void cake__invalidate_prefixes(cake__resp_context_t *context, cake_slice_t chang
     }
 }
 
+void cake__tracking_invalidate_all(cake__session_t *session)
+{
+    send_invalidation(session, &(cake__buf_t){0});
+    cake__interests_end(session, CAKE__CACHED);
+}
+
 void cake__invalidate_all(cake__resp_context_t *context)
 {
     cake__topic_t *trackers = cake__trackers(context);
     if (trackers == NULL)
         return;
     CAKE_LIST_FOR_EACH(link, &trackers->interests)
-    {
-        cake__session_t *session = cake__interest_of_topic(link)->session;
-        send_invalidation(session, &(cake__buf_t){0});
-        cake__interests_end(session, CAKE__CACHED);
-    }
+    cake__tracking_invalidate_all(cake__interest_of_topic(link)->session);
 }
 
 /* ---- Commands ---------------------------------------------------------------------------------------------------- */

@@ -25,8 +25,9 @@ void cake__invalidate(struct cake__resp_context *context, cake_slice_t key, cons
                       uint64_t number);
 /* The changes have the encoding of changes.h. */
 void cake__invalidate_prefixes(struct cake__resp_context *context, cake_slice_t changes);
-/* Notifies only this session. */
+/* The next two functions notify only this session. */
 void cake__tracking_invalidate(cake__session_t *session, cake_slice_t key);
+void cake__tracking_invalidate_all(cake__session_t *session);
 void cake__invalidate_all(struct cake__resp_context *context);
 void cake__tracking_trim(struct cake__resp_context *context);
 /* Returns the topic of all sessions that have turned tracking on, or NULL if there are none. */

@@ -5,6 +5,7 @@
  *   consistent_workers.c      lets several clients block on one list, and checks which of them are served
  *   consistent_incidents.c    isolates a node, or restores the group from a backup, after the random faults
  *   consistent_large_values.c works on large values in a further incident
+ *   consistent_clocks.c       checks expiries against the true time, and gives one node a wrong clock
  *   check_stalls.c            charges virtual time for work, and checks that no step of an event loop is too long
  *   check_consistent.c        checks the whole history against the final dataset
  *   check_datasets.c          compares the datasets of the replicas throughout the run
@@ -145,8 +146,9 @@ typedef struct cake__consistent_run {
     uint32_t power_cuts_left;       /* All nodes crash together this many more times. */
     uint32_t crowd;                 /* This many pipelines of cake__send_crowd are open. */
     uint32_t long_scripts_left;
-    uint32_t bursts_left; /* Some runs fall silent early, so that no later write makes up for a missed wakeup. */
-    uint32_t latest_ttl;  /* This is the number of the latest request that sets a key with a TTL. */
+    uint32_t bursts_left;     /* Some runs fall silent early, so that no later write makes up for a missed wakeup. */
+    uint32_t latest_ttl;      /* This is the number of the latest request that sets a key with a TTL. */
+    bool has_one_wrong_clock; /* The incident of consistent_clocks.c is in progress. */
     uint32_t bulks_left;
     uint32_t loop_budget; /* This member and the next one replace the limits of the runner, unless they are 0. */
     uint32_t keys_per_unit;
@@ -175,6 +177,7 @@ typedef struct cake__pipeline {
     uint64_t patience_ms;
     bool is_closed;
     bool is_of_crowd;
+    bool has_push;     /* The client has received a push of RESP3. */
     bool has_given_up; /* The client has closed the connection before a reply was due. */
     size_t held_from;  /* The bytes of `out` from this offset on wait for cake__pipeline_resume, unless it is 0. */
     cake_post_t dial;
@@ -249,6 +252,12 @@ void cake__run_incidents(cake__consistent_run_t *run);
 
 /* consistent_large_values.c. Time passes in this function. */
 void cake__use_large_values(cake__consistent_run_t *run);
+
+/* consistent_clocks.c */
+/* Checks a read that has not found a key with a TTL, although that key has existed. */
+void cake__check_expiry(cake__consistent_run_t *run, const cake__demand_t *read);
+/* Stages its incident if the home group has enough voters. Time passes in this function. */
+void cake__falsify_one_clock(cake__consistent_run_t *run);
 
 /* consistent_clients.c */
 /* Numbers a copy of the request, which counts as sent from now on. */

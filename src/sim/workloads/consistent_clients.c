@@ -191,6 +191,8 @@ static void add_commands(cake__pipeline_t *pipeline, cake__demand_t *demand)
         cake__pipeline_command(pipeline, "RPUSH key%u%.*s", target, 2 * (int)demand->copies, " x x x x");
     else if (demand->kind == CAKE__DEMAND_SET_TTL)
         cake__pipeline_command(pipeline, "SET key%u 1 PX %u", number, ms);
+    else if (demand->kind == CAKE__DEMAND_GET_TTL && cake__crosses_slots(pipeline->run) && number % 2 == 0)
+        cake__pipeline_command(pipeline, "MGET key%u empty", target);
     else if (demand->kind == CAKE__DEMAND_GET_TTL)
         cake__pipeline_command(pipeline, "GET key%u", target);
     else if (demand->kind == CAKE__DEMAND_PUBLISH && target == 0)
@@ -217,13 +219,20 @@ static void add_commands(cake__pipeline_t *pipeline, cake__demand_t *demand)
 
 /* ---- Replies ----------------------------------------------------------------------------------------------------- */
 
+static int64_t count_children(cake__answer_t answer)
+{
+    if (answer.kind == '%')
+        return 2 * answer.number;
+    return (answer.kind == '*' || answer.kind == '>') && answer.number > 0 ? answer.number : 0;
+}
+
 /* Returns false if the reply is incomplete. */
 static bool skip_reply(cake_slice_t *bytes)
 {
     cake__answer_t answer;
     int64_t left = 1;
     while (left > 0 && cake__answer_next(bytes, &answer))
-        left += answer.kind == '*' && answer.number > 0 ? answer.number - 1 : -1;
+        left += count_children(answer) - 1;
     return left == 0;
 }
 
@@ -303,6 +312,8 @@ static void check_ttl(cake__consistent_run_t *run, const cake__demand_t *read, b
     (void)cake__demand_require(run, read->number, !exists || !was_expired, "has found a key that had expired");
     if (exists && set->present_tick == 0)
         set->present_tick = read->reply_tick;
+    if (!exists && was_present)
+        cake__check_expiry(run, read);
     if (!exists && was_present && set->expired_tick == 0)
         set->expired_tick = read->reply_tick;
 }
@@ -319,7 +330,7 @@ static void check_success(cake__consistent_run_t *run, cake__demand_t *demand, c
     if (demand->kind == CAKE__DEMAND_SET_TTL && demand->present_tick == 0)
         demand->present_tick = demand->reply_tick;
     if (demand->kind == CAKE__DEMAND_GET_TTL)
-        check_ttl(run, demand, !is_null(answer));
+        check_ttl(run, demand, !is_null(answer.kind == '*' ? cake__next_answer(&bytes) : answer));
     if (demand->kind == CAKE__DEMAND_WAIT)
         (void)cake__demand_require(run, demand->number, !is_null(answer), "has timed out without a timeout");
     if ((demand->kind != CAKE__DEMAND_POP && demand->kind != CAKE__DEMAND_MOVE) || is_null(answer))
@@ -431,6 +442,10 @@ static bool consume_reply(cake__pipeline_t *pipeline)
     const uint32_t before = demand == NULL ? 0 : demand->replies_before;
     const uint32_t after = demand == NULL ? 0 : demand->replies_after;
     for (uint32_t i = 0; i <= before + after; i++) {
+        for (; has_prefix(rest, ">"); pipeline->has_push = true) {
+            if (!skip_reply(&rest))
+                return false;
+        }
         if (i == before)
             result = rest;
         if (!skip_reply(&rest))

@@ -12,7 +12,8 @@
 #define ENTRY_DIVISOR           2048u                 /* A log entry then has at most 223 KiB. */
 #define SMALL_ENTRY_STEPS_MAX   400u                  /* The replies of a longer run could fill such an entry. */
 #define BULK_LATENCY_NS         (20 * CAKE_NS_PER_MS) /* A bulk request needs dozens of round trips. */
-#define SHARDED_OPERATOR_ONE_IN 5u  /* Of this many runs of the sharded workload, one has the operator's phases. */
+#define SHARDED_OPERATOR_ONE_IN 5u /* Of this many runs of the sharded workload, one has the operator's phases. */
+#define CLOCK_INCIDENT_ONE_IN   5u
 #define CROWD_MAX               32u /* At most this many clients of the crowd wait for replies. */
 #define PLAIN_REQUESTS_MAX      8u
 #define PLAIN_KINDS                                                                                                    \
@@ -372,6 +373,9 @@ static void run_final_round(cake__consistent_run_t *run)
         cake__sharded_check(run);
     else
         cake__run_incidents(run);
+    if (run->trial->seed % CLOCK_INCIDENT_ONE_IN == 1 && run->trial->plan.kinds != 0 &&
+        (run->trial->options.faults & CAKE_SIM_CLOCK) != 0)
+        cake__falsify_one_clock(run);
     if (run->demand_count != demand_count) {
         require_progress(run);
         cake__world_run_for(run->trial->world, GAP_NOTICED_NS);

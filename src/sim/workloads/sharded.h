@@ -8,6 +8,7 @@
  *   sharded_programs.h  compares random commands and scripts with an unsharded database
  *   sharded_swaps.c     exchanges two databases with SWAPDB
  *   sharded_watches.c   watches missing keys while their buckets move
+ *   sharded_caches.c    sends PING after a write of a cached key
  *   check_shards.c      checks the owners of the buckets, and the final state of the shards
  *
  * The requests of the kind CAKE__DEMAND_SPREAD use four further families of keys, each of which spans several slots:
@@ -54,6 +55,11 @@ typedef enum cake__spread_verb {
     CAKE__TOUCH_WATCHED,
     CAKE__TOUCH_NEIGHBOR,
 
+    /* Only sharded_caches.c sends the next three verbs. Their target is the number of the read. */
+    CAKE__READ_CACHED,
+    CAKE__WRITE_CACHED,
+    CAKE__PING_CACHED,
+
     /* Only sharded_swaps.c sends the remaining verbs. They store the generation of their reply in `element`. */
     CAKE__SWAP_DATABASES,
     CAKE__READ_GENERATION,
@@ -69,6 +75,7 @@ typedef struct cake__sharded_run {
     bool swaps; /* The nodes also have swapped_dbs. */
     unsigned swapped_dbs[2];
     bool watches;
+    bool caches;
     bool mixes_pipelines;
     bool crosses_slots;             /* The scripts on the logs, the moves and the blocked clients use several slots. */
     uint32_t episode_one_in;        /* Of this many steps, one starts an episode. The value 0 means none. */
@@ -147,6 +154,11 @@ void cake__end_swaps(cake__consistent_run_t *run);
 void cake__start_watch(cake__consistent_run_t *run, cake__trial_node_t *node);
 void cake__add_watch_commands(cake__pipeline_t *pipeline, cake__demand_t *demand);
 void cake__check_watch_reply(cake__consistent_run_t *run, const cake__demand_t *demand, cake_slice_t bytes);
+
+/* sharded_caches.c */
+void cake__start_cache(cake__consistent_run_t *run, cake__trial_node_t *node);
+void cake__add_cache_commands(cake__pipeline_t *pipeline, cake__demand_t *demand);
+void cake__check_cache_reply(cake__consistent_run_t *run, const cake__demand_t *demand);
 
 /* check_shards.c */
 /* Logs the envelope that the leader has just run, at the level debug. */

@@ -8,6 +8,9 @@
 #define LASTING_VALUE_BYTES 120u
 #define MIXED_REQUESTS_MAX  12u
 #define INCREMENT_LUA       "return\tredis.call('INCRBY',KEYS[1],ARGV[1])"
+#define AUDIT_LUA                                                                                                      \
+    "local\tr,sum={},0;for\ti,k\tin\tipairs(KEYS)\tdo\tr[i]=redis.call('GET',k);sum=sum+(r[i]\tor\t0)\tend;"           \
+    "if\tsum~=0\tthen\t" CAKE__FAILING_LUA "end;return\tr"
 
 static uint32_t draw_below(const cake__consistent_run_t *run, uint64_t bound)
 {
@@ -83,6 +86,17 @@ static void add_maybe_queued(cake__pipeline_t *pipeline, cake__demand_t *demand,
     demand->replies_before += demand->is_queued ? 2 : 0;
 }
 
+/* The script fails if it sees half of a transfer. No client may get that error, because no such state has existed. */
+static void add_account_read(cake__pipeline_t *pipeline, cake__demand_t *demand)
+{
+    const cake__consistent_run_t *run = pipeline->run;
+    const key_list_t keys = list_keys(run, "account", run->sharded->salt, CAKE__ACCOUNTS, "");
+    if (cake__crosses_slots(run) && !cake__may_scripts_fail(run) && demand->number % 2 == 0)
+        cake__pipeline_command(pipeline, "EVAL " AUDIT_LUA " %u%s", CAKE__ACCOUNTS, keys.text);
+    else
+        add_maybe_queued(pipeline, demand, "MGET", keys);
+}
+
 static void add_cell_command(cake__pipeline_t *pipeline, cake__demand_t *demand)
 {
     const cake__consistent_run_t *run = pipeline->run;
@@ -132,6 +146,8 @@ void cake__add_spread_commands(cake__pipeline_t *pipeline, cake__demand_t *deman
     const unsigned salt = run->sharded->salt;
     if (demand->verb >= CAKE__SWAP_DATABASES)
         cake__add_swap_commands(pipeline, demand);
+    else if (demand->verb >= CAKE__READ_CACHED)
+        cake__add_cache_commands(pipeline, demand);
     else if (demand->verb >= CAKE__WATCH_MISSING)
         cake__add_watch_commands(pipeline, demand);
     else if (demand->verb > CAKE__SPREAD_VERBS)
@@ -139,7 +155,7 @@ void cake__add_spread_commands(cake__pipeline_t *pipeline, cake__demand_t *deman
     else if (demand->verb == CAKE__TRANSFER)
         add_transfer(pipeline, demand);
     else if (demand->verb == CAKE__READ_ACCOUNTS)
-        add_maybe_queued(pipeline, demand, "MGET", list_keys(run, "account", salt, CAKE__ACCOUNTS, ""));
+        add_account_read(pipeline, demand);
     else if (demand->verb <= CAKE__READ_CELLS)
         add_cell_command(pipeline, demand);
     else if (demand->verb == CAKE__CREATE_TOKEN)
@@ -311,6 +327,10 @@ void cake__check_spread_reply(cake__consistent_run_t *run, cake__demand_t *deman
 {
     if (demand->verb >= CAKE__SWAP_DATABASES) {
         cake__check_swap_reply(run, demand, bytes);
+        return;
+    }
+    if (demand->verb >= CAKE__READ_CACHED) {
+        cake__check_cache_reply(run, demand);
         return;
     }
     if (demand->verb >= CAKE__WATCH_MISSING) {

@@ -56,8 +56,10 @@ void cake__sharded_begin(cake__consistent_run_t *run)
     sharded->aimed_faults_left = draw_below(run, 8);
     sharded->crosses_slots = draw_below(run, 2) == 0;
     sharded->episode_one_in = draw_below(run, 4) == 0 ? 0 : 4u << draw_below(run, 3);
-    sharded->watches =
-        sharded->salt / 8 % 4 == 0 && !cake__has_operator_workload(run->trial) && !cake__has_catastrophe(run->trial);
+    if (!cake__has_operator_workload(run->trial) && !cake__has_catastrophe(run->trial)) {
+        sharded->watches = sharded->salt / 8 % 4 == 0;
+        sharded->caches = sharded->salt / 8 % 4 == 1;
+    }
     name_keys(run);
     cake__swaps_begin(run);
     run->leaders_only_read = false;
@@ -157,6 +159,8 @@ void cake__sharded_step(cake__consistent_run_t *run, cake__trial_node_t *node)
         cake__send_swap_request(run, node);
     if (run->sharded->watches && run->bursts_left > 0 && cake__may_send_more(run) && draw_below(run, 2) == 0)
         cake__start_watch(run, node);
+    if (run->sharded->caches && run->bursts_left > 0 && cake__may_send_more(run) && draw_below(run, 2) == 0)
+        cake__start_cache(run, node);
     if (run->sharded->move_one_in != 0 && draw_below(run, run->sharded->move_one_in) == 0)
         cake__order_random_move(run, node);
     continue_rolling_restart(run, node);

@@ -84,6 +84,7 @@ static void resume_session(forward_t *forward)
 static void release_result(void *arg)
 {
     forward_t *forward = arg;
+    forward->may_miss_writes |= !is_applied(forward);
     end_hold(forward);
     resume_session(forward);
 }
@@ -187,6 +188,8 @@ static void on_result(int err, cake_slice_t bytes, void *arg)
     if (forward->err != 0 && forward->route != NULL) /* The error also applies to the commands of a lost result. */
         forward->count = cake__max_u64(
             cake__route_unanswered(forward->route) + (err == 0 ? cake__route_answered(forward->route) : 0), 1);
+    forward->may_miss_writes |=
+        forward->err != 0 || (forward->route != NULL && cake__route_misses_shards(forward->route));
     forward->stage = forward->stage == FORWARD_IN_FLIGHT ? FORWARD_HAS_RESULT : FORWARD_PREPARED;
     if (forward->err == 0 && forward->hold_ms != 0 && !is_applied(forward))
         hold_result(forward);
@@ -224,7 +227,8 @@ static bool is_item_abandoned(void *arg, bool is_delayed)
     const cake__acl_replica_t *users = forward->consistent->context->access.replica;
     if (forward->is_unverified && (users == NULL || cake__acl_replica_sees_users(users)))
         return true;
-    if (forward->is_optional && (is_delayed || !cake__consistent_is_ready(forward->consistent)))
+    if (forward->is_optional &&
+        (is_delayed || (!forward->awaits_leader && !cake__consistent_is_ready(forward->consistent))))
         return true;
     if (is_delayed && (forward->is_overdue || forward->has_timed_out) && is_any_group_silent(forward->consistent))
         return true;
@@ -297,7 +301,7 @@ int cake__forward_item(cake__session_t *session, const cake__item_t *item, forwa
     forward->err = submit_item(forward, item);
     forward->blocked_ns = item->attempt == CAKE__ATTEMPT_FIRST ? CAKE_NEVER : 0;
     forward->stage = forward->err == 0 ? stage : FORWARD_IDLE;
-    forward->is_optional = forward->has_yielded = false;
+    forward->is_optional = forward->awaits_leader = forward->may_miss_writes = forward->has_yielded = false;
     forward->hold_ms = 0;
     forward->is_unverified = is_unverified(session);
     forward->is_overtaking = item->attempt == CAKE__ATTEMPT_FIRST && item->resume.len > 0;
@@ -757,6 +761,8 @@ static cake__outcome_t run_local_command(forward_t *forward, cake__resp_call_t *
         forward->has_yielded = !forward->session->context->phase.is_writing;
         if (!forward->has_yielded)
             cake__session_defer(forward->session);
+        else if (forward->may_miss_writes)
+            cake__postponement_flush(forward);
         return CAKE__AGAIN;
     }
     return cake__has_flag(call, CMD_ON_LOOP) ? CAKE__PROCEED : cake__run_without_data(call);

@@ -22,6 +22,7 @@ typedef struct cake__forward {
     forward_stage_t stage;
     uint64_t blocked_ns; /* The item counts as a blocked command from this time on, which may be CAKE_NEVER. */
     bool is_optional;    /* The command can run without the result of the item. */
+    bool awaits_leader;  /* An optional item is dropped only when it is delayed, even if no leader is known. */
     bool is_overtaking;  /* The first command blocks even if there are elements, because other clients wait for them. */
     bool is_unverified;  /* The client has not logged in, and this node did not know whether the cluster has users. */
     bool is_transaction; /* The item is a single transaction, whose reply may have gaps. */
@@ -29,7 +30,8 @@ typedef struct cake__forward {
     bool has_timed_out;  /* A command of the latest item has timed out, and further commands are waiting. */
     bool only_reads;     /* Any replica can run the item. */
     bool has_yielded;    /* A PING within the item has let the node deliver its invalidations. */
-    bool needs_route;    /* The home group has refused the current command, because it involves a sharded database. */
+    bool may_miss_writes; /* This node could not confirm that it has all writes that preceded the item. */
+    bool needs_route;     /* The home group has refused the current command, because it involves a sharded database. */
     cake__routing_t *route;     /* The latest item has taken this route, or else has gone directly to the home group. */
     forward_stage_t held_stage; /* This stage follows FORWARD_HELD. */
     uint64_t sent_ns;
@@ -51,6 +53,7 @@ typedef struct cake__forward {
         cake__buf_t invalidations;
         cake_timer_t timer; /* The timer runs until the postponement ends. */
         cake__list_t link;
+        bool flushes;
     } postponement;
     cake__buf_t bytes;
     cake__item_result_t result;
@@ -71,6 +74,8 @@ void cake__postponement_init(forward_t *forward);
 void cake__postponement_begin(forward_t *forward);
 /* The invalidations follow the next turn of the session. The function does nothing if none are being postponed. */
 void cake__postponement_end(forward_t *forward);
+/* Invalidates the whole cache of the client after the current turn. */
+void cake__postponement_flush(forward_t *forward);
 void cake__postponement_cancel(forward_t *forward);
 
 #endif

@@ -6,7 +6,8 @@
 #include "resp/server/scene_test.h"
 #include "resp/modes/consistent/site_test.h"
 
-#define OUTAGE "-NOREPLICAS this node has not been able to serve"
+#define FLUSHED ">2\r\n$10\r\ninvalidate\r\n_\r\n"
+#define OUTAGE  "-NOREPLICAS this node has not been able to serve"
 
 typedef struct {
     client_t worker, consumer, subscriber, cache;
@@ -136,7 +137,7 @@ static void a_node_that_is_cut_off_releases_its_waiting_clients(void **state)
     wait_ms(&site.test, 20000);
     assert_int_equal(count_closed(&waiting), 4);
     assert_contains(&idle, "PING", OUTAGE);
-    assert_heard(&moved, ">2\r\n$10\r\ninvalidate\r\n_\r\n");
+    assert_heard(&moved, FLUSHED);
     assert_answer(&moved, "PING", "+PONG\r\n");
 
     cluster_cut_off(cluster_of(&site), 3, false);
@@ -146,6 +147,32 @@ static void a_node_that_is_cut_off_releases_its_waiting_clients(void **state)
     client_close(&moved);
     close_waiting(&waiting);
     test_close(&site.test);
+}
+
+/* The other nodes acknowledge a write while node 3 is cut off. Its client must not keep the cached key. */
+static void ping_without_leader(bool is_sharded)
+{
+    site_t site = {.is_sharded = is_sharded};
+    waiting_t waiting;
+    client_t writer;
+    open_site(&site);
+    wait_ms(&site.test, 15000);
+    client_open(&writer, cluster_of(&site), 1);
+    open_waiting(&waiting, &site, 3);
+    assert_answer(&waiting.cache, "PING", "+PONG\r\n");
+    cluster_cut_off(cluster_of(&site), 3, true);
+    wait_ms(&site.test, 3500);
+    assert_answer(&writer, "SET price 2", OK);
+    assert_answer(&waiting.cache, "PING", FLUSHED "+PONG\r\n");
+    client_close(&writer);
+    close_waiting(&waiting);
+    test_close(&site.test);
+}
+
+static void a_ping_that_reaches_no_leader_flushes_the_cache(void **state)
+{
+    ping_without_leader(false);
+    ping_without_leader(true);
 }
 
 static void an_election_disturbs_no_waiting_client(void **state)
@@ -357,6 +384,7 @@ int main(void)
         cmocka_unit_test(news_reaches_a_node_without_a_replica_around_a_broken_link),
         cmocka_unit_test(news_reaches_a_follower_around_a_broken_link),
         cmocka_unit_test(a_node_that_is_cut_off_releases_its_waiting_clients),
+        cmocka_unit_test(a_ping_that_reaches_no_leader_flushes_the_cache),
         cmocka_unit_test(an_election_disturbs_no_waiting_client),
         cmocka_unit_test(an_idle_node_without_a_replica_notices_a_lost_majority),
         cmocka_unit_test(a_follower_notices_the_changes_in_a_snapshot),

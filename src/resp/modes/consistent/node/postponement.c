@@ -39,6 +39,12 @@ void cake__postponement_end(forward_t *forward)
     end_postponement(forward);
 }
 
+void cake__postponement_flush(forward_t *forward)
+{
+    forward->postponement.flushes = true;
+    end_postponement(forward);
+}
+
 void cake__postponement_cancel(forward_t *forward)
 {
     cake_env_t *env = forward->consistent->store->env;
@@ -53,6 +59,9 @@ void cake__postponements_deliver(cake__consistent_t *consistent)
 {
     for (cake__list_t *link; (link = cake__list_pop_front(&consistent->ended_postponements)) != NULL;) {
         forward_t *forward = CAKE_CONTAINER_OF(link, forward_t, postponement.link);
+        if (forward->postponement.flushes)
+            cake__tracking_invalidate_all(forward->session);
+        forward->postponement.flushes = false;
         if (!forward->postponement.timer.is_armed)
             forward->session->tracking.postponed = NULL;
         cake__tracking_push_postponed(forward->session, &forward->postponement.invalidations);

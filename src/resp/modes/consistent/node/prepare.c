@@ -36,29 +36,55 @@ static bool unsubscribes(const cake__resp_call_t *call)
            cake__subscriptions(cake__session_of(call)) > 0;
 }
 
+static bool may_any_shard_be_cached(const cake__consistent_t *consistent)
+{
+    CAKE__SHARDS_FOR_EACH(shard, &consistent->sharding)
+    {
+        if (consistent->dbs != 0 && cake__shard_may_be_cached(shard))
+            return true;
+    }
+    return false;
+}
+
+/* Returns whether the command has to ask the leader again. */
+static bool continues_draining(forward_t *forward)
+{
+    const cake__consistent_t *consistent = forward->consistent;
+    forward->stage = FORWARD_IDLE;
+    if (forward->err != 0 || forward->route != NULL)
+        return false;
+    forward->drain_number = cake__min_u64(forward->drain_number, forward->result.number);
+    forward->may_miss_writes = consistent->home.noted < forward->drain_number;
+    return forward->may_miss_writes && cake__now_ns(consistent->store->env) < forward->drain_until_ns;
+}
+
 /* The reply to a write can overtake its messages and invalidations. A command that has to follow them asks the leader
  * for the number of the latest effects, and asks again until those have arrived. The command then yields once, because
- * notices are delivered after the turns. Returns true if the command may run. */
-static bool drain_notices(cake__session_t *session)
+ * notices are delivered after the turns. Returns true if the command may run.
+ *
+ * Other nodes may acknowledge writes while this node knows no leader, so the PING of a caching client waits for one.
+ * If that wait fails, the client's whole cache is invalidated instead. */
+static bool drain_notices(cake__session_t *session, bool is_ping)
 {
     cake__consistent_t *consistent = session->context->consistent;
     forward_t *forward = session->consistent->forward;
     const bool is_first = forward == NULL || forward->draining_command != session->state.commands + 1;
-    if (is_first ? !cake__consistent_is_ready(consistent) : forward->stage != FORWARD_PREPARED)
+    if (is_first ? !(is_ping ? may_any_shard_be_cached : cake__consistent_is_ready)(consistent)
+                 : forward->stage != FORWARD_PREPARED)
         return true;
-    if (!is_first) {
-        forward->stage = FORWARD_IDLE;
-        forward->drain_number = forward->err != 0 || forward->route != NULL
-                                    ? 0
-                                    : cake__min_u64(forward->drain_number, forward->result.number);
-        if (consistent->home.noted >= forward->drain_number ||
-            cake__now_ns(consistent->store->env) >= forward->drain_until_ns)
-            return false;
+    if (!is_first && !continues_draining(forward)) {
+        if (is_ping && forward->may_miss_writes)
+            cake__postponement_flush(forward);
+        return false;
     }
-    if (cake__forward_item(session, &(cake__item_t){CAKE__ITEM_SETTINGS, .has_ping = true}, FORWARD_PREPARING) != 0)
+    if (cake__forward_item(session, &(cake__item_t){CAKE__ITEM_SETTINGS, .has_ping = true}, FORWARD_PREPARING) != 0) {
+        if (is_ping)
+            cake__tracking_invalidate_all(session);
         return true;
+    }
     forward = session->consistent->forward;
     forward->is_optional = true;
+    forward->awaits_leader = is_ping;
     if (forward->route != NULL) { /* The result is held until the effects of all shards have arrived. */
         forward->hold_ms = DRAIN_MS;
         cake__route_listen(forward->route, false);
@@ -88,7 +114,7 @@ cake__outcome_t cake__forward_await_invalidations(const cake__resp_call_t *call)
     if (session->context->phase.is_reading)
         return CAKE__ELSEWHERE;
     if (!session->context->phase.is_writing)
-        return drain_notices(session) ? CAKE__PROCEED : CAKE__AGAIN;
+        return drain_notices(session, call->command->role != ROLE_CLIENT) ? CAKE__PROCEED : CAKE__AGAIN;
     cake__session_defer(session);
     return CAKE__AGAIN;
 }
@@ -102,7 +128,7 @@ bool cake__forward_prepare(const cake__resp_call_t *call)
     const bool is_consistent = consistent->context->dbs[session->state.db].capabilities.has_dataset;
     const bool subscribes = is_consistent && call->command->role == ROLE_SUBSCRIBE;
     if (is_consistent && unsubscribes(call))
-        return drain_notices(session);
+        return drain_notices(session, false);
     if (is_in_stage(session, FORWARD_PREPARED)) {
         use_preparation(session->consistent->forward, subscribes);
         return true;

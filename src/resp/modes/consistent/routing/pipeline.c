@@ -252,6 +252,7 @@ static void add_to_part(cake__routing_t *route, cake__routed_unit_t *unit)
 static void on_shards_seen(int err, cake_slice_t bytes, void *arg)
 {
     cake__routing_t *child = arg, *route = child->parent;
+    route->has_seen_all_shards = err == 0 && !cake__route_misses_shards(child);
     CAKE__PARTS_FOR_EACH(part, child)
     part->has_replied = false; /* No reply to the client rests on these parts. */
     adopt_uses(route, child, cake__slice(NULL, 0));

@@ -632,6 +632,28 @@ bool cake__route_is_applied(const cake__routing_t *route)
     return true;
 }
 
+static bool has_accepted(const cake__routing_t *route, uint16_t shard)
+{
+    CAKE__PARTS_FOR_EACH(part, route)
+    {
+        if (part->shard == shard)
+            return part->stage == CAKE__PART_ACCEPTED && part->err == 0;
+    }
+    return false;
+}
+
+bool cake__route_misses_shards(const cake__routing_t *route)
+{
+    if (!route->caller.sees_all_shards || route->unit_count > 0)
+        return route->caller.sees_all_shards && !route->has_seen_all_shards;
+    CAKE__SHARDS_FOR_EACH(shard, &route->consistent->sharding)
+    {
+        if (cake__shard_may_be_cached(shard) && !has_accepted(route, shard->number))
+            return true;
+    }
+    return false;
+}
+
 bool cake__route_is_overtaken(const cake__routing_t *route)
 {
     CAKE__PARTS_FOR_EACH(part, route)

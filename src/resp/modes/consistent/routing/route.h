@@ -59,6 +59,8 @@ typedef struct cake__failed_reply {
 /* Each shard numbers its effects separately, so the next functions replace the number in the result. */
 /* Returns whether this node has received all effects that the result includes. */
 bool cake__route_is_applied(const cake__routing_t *route);
+/* Returns whether the caller has set sees_all_shards, and a shard whose keys may be cached has not replied. */
+bool cake__route_misses_shards(const cake__routing_t *route);
 /* Returns whether this node may already have reported changes that the result does not include. */
 bool cake__route_is_overtaken(const cake__routing_t *route);
 /* Asks the route's shards for their effects. With is_first_subscription, earlier messages are of no interest, and the

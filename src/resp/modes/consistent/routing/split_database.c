@@ -117,7 +117,7 @@ void cake__route_announce_swap(cake__routing_t *route)
 /* ---- The items of a node ----------------------------------------------------------------------------------------- */
 
 /* New settings go to the home group, and reach the shards with its catalog. Any other item waits for a home group
- * that is down only if no shard has a leader either. */
+ * that is down only if no shard has a leader either. PING also waits for a shard whose leader is not known yet. */
 static void divide_broadcast(cake__routing_t *route)
 {
     route->isolation = CAKE__BEST_EFFORT;
@@ -125,7 +125,8 @@ static void divide_broadcast(cake__routing_t *route)
     CAKE__SHARDS_FOR_EACH(shard, &route->consistent->sharding)
     {
         const bool may_respond = shard->number == CAKE__HOME ? !shard->unit.is_down : cake__shard_is_ready(shard);
-        if (!route->changes_catalog && may_respond)
+        const bool is_awaited = route->caller.sees_all_shards && cake__shard_may_be_cached(shard);
+        if (!route->changes_catalog && (may_respond || is_awaited))
             (void)cake__route_part(route, shard->number);
     }
     if (route->count == 0)

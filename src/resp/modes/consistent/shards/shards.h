@@ -294,6 +294,12 @@ static inline bool cake__shard_is_ready(const cake__shard_t *shard)
     return cake__feed_state(shard->executor.group).hears_leader;
 }
 
+/* Returns whether clients may have cached keys of the shard. An outage of the shard flushes all caches (outage.c). */
+static inline bool cake__shard_may_be_cached(const cake__shard_t *shard)
+{
+    return shard->unit.has_buckets && !(shard->unit.is_silent && shard->unit.is_down);
+}
+
 /* The verdict is NULL after an error, and is valid only during the call. */
 typedef void (*cake__verdict_fn)(int err, const cake__shard_verdict_t *verdict, void *arg);
 

@@ -128,6 +128,71 @@ static void an_empty_home_group_takes_no_shard_out_of_service(void **state)
     close_split(&split);
 }
 
+/* The PING stands alone, or within a pipeline on the other shards. After the outage has begun, no cache has the key. */
+static void a_ping_that_misses_a_shard_flushes_the_cache(void **state)
+{
+    split_t split = {0};
+    char read[64], commands[160];
+    open_shards(&split);
+    client_t *alone = connect_to(&split, split.near), *pipelined = connect_to(&split, split.near);
+    for (client_t *cache = alone; cache <= pipelined; cache++) {
+        assert_contains(cache, "HELLO 3", "proto");
+        assert_answer(cache, "CLIENT TRACKING ON", OK);
+        assert_answer(cache, on_key("GET", split.far_key, ""), "_\r\n");
+    }
+    cut_sides(&split, true);
+    wait_ms(&split.site.test, 4000);
+    assert_answer(alone, "PING", FLUSHED "+PONG\r\n");
+    client_t *writer = connect_to(&split, split.near);
+    assert_answer(writer, on_key("SET", split.near_key, "1"), OK);
+    (void)snprintf(read, sizeof read, "*2\r\n$3\r\nGET\r\n$%zu\r\n%s\r\n", strlen(split.near_key), split.near_key);
+    (void)snprintf(commands, sizeof commands, "%s*1\r\n$4\r\nPING\r\n%s", read, read);
+    say(pipelined, commands);
+    assert_heard(pipelined, "$1\r\n1\r\n" FLUSHED "+PONG\r\n$1\r\n1\r\n");
+    wait_ms(&split.site.test, 20000);
+    assert_int_not_equal(alone->in.len, 0);
+    cake__buf_clear(&alone->in);
+    assert_answer(alone, "PING", "+PONG\r\n");
+    close_split(&split);
+}
+
+static uint64_t count_exclusive_runs(split_t *split)
+{
+    uint64_t runs = 0;
+    for (size_t i = 0; i < CAKE__STOPS; i++)
+        runs += server_on(&split->site, split->far)->consistent.sharding.stops[i].runs;
+    return runs;
+}
+
+/* The script uses only those of its keys that the far side serves, unless it gets the near key. */
+static void only_an_exclusive_run_that_needs_a_missing_shard_waits(void **state)
+{
+    split_t split = {0};
+    char script[512] = "EVAL \"for _,k in ipairs(ARGV) do redis.call('INCR',k) end return 1\" 0";
+    open_shards(&split);
+    for (int i = 0; i < 30; i++) {
+        char key[16];
+        (void)snprintf(key, sizeof key, " %d", i);
+        if (!is_near(&split, cake__bucket_of(S(key + 1))))
+            strcat(script, key);
+    }
+    server_on(&split.site, split.far)->consistent.sharding.poor_rounds_max = 0;
+    client_t *client = connect_to(&split, split.far), *waiting = connect_to(&split, split.far);
+    cut_sides(&split, true);
+    wait_ms(&split.site.test, 30000);
+    assert_answer(client, script, ":1\r\n");
+    assert_int_equal(count_exclusive_runs(&split), 1);
+    say(waiting, script);
+    say(waiting, on_key("", split.near_key, "\r\n"));
+    wait_ms(&split.site.test, 3000);
+    assert_answer(client, script, ":1\r\n");
+    assert_int_equal(waiting->in.len, 0);
+    assert_in_range(count_exclusive_runs(&split), 2, 3);
+    cut_sides(&split, false);
+    assert_heard(waiting, ":1\r\n");
+    close_split(&split);
+}
+
 static void a_dispute_about_the_time_in_the_home_group_leaves_a_node_serving(void **state)
 {
     split_t split = {0};
@@ -308,6 +373,8 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(an_empty_home_group_takes_no_shard_out_of_service),
+        cmocka_unit_test(a_ping_that_misses_a_shard_flushes_the_cache),
+        cmocka_unit_test(only_an_exclusive_run_that_needs_a_missing_shard_waits),
         cmocka_unit_test(a_dispute_about_the_time_in_the_home_group_leaves_a_node_serving),
         cmocka_unit_test(a_node_that_restarts_without_the_home_group_becomes_ready),
         cmocka_unit_test(only_the_clients_of_a_silent_shard_are_disconnected),
