@@ -90,6 +90,19 @@ static void independent_calls_after_a_chain_return_to_the_rounds(void **state)
     close_fixture(&fixture);
 }
 
+/* Another shard gets slightly more calls than the host, which does not justify a second series of rounds. */
+static void a_wide_script_keeps_its_host(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    assert_script(&fixture, "for i=1,60 do R('SET',i,i+1) end return 1", ":1;");
+    test_pipeline_t *pipeline = start_script(&fixture, "R('GET',own) for i=1,3 do R('GET',far) end " CHAIN "return n");
+    for (; !pipeline->is_done; wait_ms(&fixture.site.test, 1))
+        assert_true(pipeline->route == NULL || !pipeline->route->hosting.has_moved);
+    finish(&fixture, pipeline, ":61;");
+    close_fixture(&fixture);
+}
+
 static void a_script_need_not_be_deterministic(void **state)
 {
     fixture_t fixture;
@@ -369,6 +382,7 @@ int main(void)
         cmocka_unit_test(rounds_that_pay_continue),
         cmocka_unit_test(many_independent_calls_stay_in_their_rounds),
         cmocka_unit_test(independent_calls_after_a_chain_return_to_the_rounds),
+        cmocka_unit_test(a_wide_script_keeps_its_host),
         cmocka_unit_test(a_script_need_not_be_deterministic),
         cmocka_unit_test(a_scan_sees_the_changes_of_its_own_run),
         cmocka_unit_test(large_calls_and_results_travel_in_pieces),

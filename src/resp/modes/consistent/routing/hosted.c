@@ -423,7 +423,7 @@ static void request_maps(cake__routing_t *route, const cake__remote_call_t *call
 
 /* A script may declare no keys, or other keys than those that it uses most. A run without writes may have ended early
  * because of a guess. Returns whether the script starts again on another shard. The script keeps its claims,
- * because it probably needs the same keys there. */
+ * because it probably needs the same keys there. A late move repeats all rounds, so it must save half of the calls. */
 static bool moves_host(cake__routing_t *route)
 {
     cake__hosting_t *hosting = &route->hosting;
@@ -434,7 +434,8 @@ static bool moves_host(cake__routing_t *route)
         return false;
     CAKE__PARTS_FOR_EACH(part, route)
     busiest = part->count > busiest->count ? part : busiest;
-    if (busiest == route->decider || busiest->count <= report->local_uses)
+    const size_t least_saving = is_idle && !hosting->has_moved ? 0 : hosting->call_count / 2;
+    if (busiest == route->decider || busiest->count <= report->local_uses + least_saving)
         return false;
     hosting->host = busiest->shard;
     hosting->has_moved = true;
