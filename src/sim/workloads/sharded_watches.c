@@ -1,7 +1,7 @@
 /* sharded_watches.c watches a missing key for a while, during which its bucket may move.
  *
- * Meanwhile, a second client creates and deletes either that key or a neighbor in its slot. EXEC must notice the first,
- * and must not notice the second. The watch has the number n, and its transaction n + 1. */
+ * Meanwhile, a second client creates either that key or a neighbor in its slot, and deletes it or lets it expire.
+ * EXEC must notice the first, and must not notice the second. The watch has the number n, and its transaction n + 1. */
 #include "sim/workloads/sharded.h"
 
 #define HELD_MS 1500u /* The second client and EXEC each follow after up to this time. */
@@ -79,7 +79,7 @@ void cake__add_watch_commands(cake__pipeline_t *pipeline, cake__demand_t *demand
         cake__pipeline_command(pipeline, "%s", commands[draw_below(pipeline->run, CAKE_COUNT_OF(commands))]);
     } else {
         cake__pipeline_command(pipeline, "SET %s{%u} 1", name, tag);
-        cake__pipeline_command(pipeline, "DEL %s{%u}", name, tag);
+        cake__pipeline_command(pipeline, "PEXPIRE %s{%u} %u", name, tag, demand->number % 2);
     }
     cake__pipeline_command(pipeline, "EXEC");
     demand->replies_before = demand->verb == CAKE__EXEC_WATCHED ? 2 : 3;

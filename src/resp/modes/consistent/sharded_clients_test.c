@@ -203,9 +203,32 @@ static void the_check_finds_undeclared_keys_while_a_node_is_old(void **state)
     test_close(&site.test);
 }
 
+static void a_watch_notices_a_key_that_was_created_and_has_expired(void **state)
+{
+    site_t site;
+    client_t watcher, writer;
+    open_shards(&site);
+    client_open(&watcher, &site.test.voting.cluster, 1);
+    client_open(&writer, &site.test.voting.cluster, 2);
+    for (int owner = 1; owner <= NODES; owner++) {
+        const test_key_t lock = key_on(&site, owner, 0);
+        send_line(&watcher, "WATCH %s", lock.text);
+        assert_heard(&watcher, "+OK\r\n");
+        send_line(&writer, "SET %s 1 PX 1", lock.text);
+        assert_heard(&writer, "+OK\r\n");
+        wait_ms(&site.test, 2);
+        send_line(&watcher, "MULTI\r\nINCR %s\r\nEXEC", key_on(&site, 1, 1).text);
+        assert_heard(&watcher, "+OK\r\n+QUEUED\r\n*-1\r\n");
+    }
+    client_close(&watcher);
+    client_close(&writer);
+    test_close(&site.test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_watch_notices_a_key_that_was_created_and_has_expired),
         cmocka_unit_test(a_read_of_a_busy_counter_finishes_on_slow_links),
         cmocka_unit_test(a_function_reaches_all_shards_before_its_reply),
         cmocka_unit_test(the_check_finds_undeclared_keys_while_a_node_is_old),

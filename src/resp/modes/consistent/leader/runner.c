@@ -646,8 +646,11 @@ static bool run_item(cake__runner_t *runner, const cake__execution_t *execution,
     if (item->settings.len > 0)
         cake__runner_load_settings(runner);
     (void)uselocale(locale);
+    /* An earlier item of the request may be the commit of a transaction that has been acknowledged already. */
+    const bool follows_writes = (runner->shard_state.invocation.envelope.flags & CAKE__FOLLOWS_WRITES) != 0;
     write_result(runner, execution,
-                 (is_of_client || item->type == CAKE__ITEM_ENVELOPE) && runner->direct.effects.bytes.len > effects_len);
+                 (is_of_client || item->type == CAKE__ITEM_ENVELOPE || follows_writes) &&
+                     runner->direct.effects.bytes.len > (follows_writes ? 0 : effects_len));
     const size_t result_len = execution->result->len - result_start;
     const bool has_large_values = has_run && execution->result->err == 0 && execution->references != NULL &&
                                   cake__reply_values_report(runner, execution, result_len - runner->replies.len);

@@ -9,11 +9,16 @@ cake__change_verdict_t cake__watch_check(cake__runner_t *runner, const cake__key
     runner->direct.db = watch->db;
     if (shard_state->host.is_active && !cake__shard_state_owns(shard_state, watch->db, cake__bucket_of(watch->key)))
         return cake__host_check_watch(runner, watch);
+    /* The lookup deletes an expired key, and the journal gets that deletion only at the end of the unit. */
+    const cake__object_t *stored = cake__dataset_find(dataset, watch->db, watch->key);
+    const bool was_created = !watch->exists && stored != NULL && stored->version > watch->version;
     const bool exists = cake__direct_peek(&runner->context.txn, watch->key) != NULL;
     if (exists != watch->exists)
         return CAKE__KEY_CHANGED;
     if (watch->version < runner->first_version || watch->version > dataset->version)
         return CAKE__KEY_MAY_HAVE_CHANGED;
+    if (was_created)
+        return CAKE__KEY_CHANGED;
     const cake__change_verdict_t change =
         cake__dataset_change_since(dataset, watch->db, watch->key, watch->version, exists);
     const bool lacks_deletions = !exists && watch->version < shard_state->stored.horizons[watch->db];
