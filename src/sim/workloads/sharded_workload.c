@@ -149,6 +149,7 @@ void cake__sharded_step(cake__consistent_run_t *run, cake__trial_node_t *node)
     run->ports[node->id - 1]->consistent.sharding.sampler.exaggeration = run->sharded->salt % 2 * EXAGGERATION;
     provoke_exclusive_runs(run);
     cake__check_owners(run);
+    cake__check_wakeups(run);
     if (run->sharded->uses_api && run->bursts_left > 0 && cake__may_send_more(run) && draw_below(run, 3) == 0)
         cake__send_api_request(run, node);
     if (run->sharded->mixes_pipelines && run->bursts_left > 0 && cake__may_send_more(run) && draw_below(run, 5) == 0)
