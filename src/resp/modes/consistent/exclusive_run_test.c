@@ -169,6 +169,22 @@ static void a_slow_run_ends_at_the_timeout(void **state)
     close_fixture(&fixture);
 }
 
+/* The script finishes only a dozen rounds in its time. It has exceeded its sandbox, so no shard is to blame. */
+static void a_heavy_script_is_blamed_for_its_timeout(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    assert_script(&fixture, "for i=1,99 do R('HSET',far,i,i+1) end return 1", ":1;");
+    move_nodes_apart(&fixture.site);
+    consistent_of(&fixture.site, 1)->groups->options.timeout_ms = 2200;
+    test_pipeline_t *pipeline = start_script(&fixture, "local k=1 while k do R('INCR',own) k=R('HGET',far,k) end");
+    await_transcript(&fixture, pipeline);
+    pipeline->route->hosting.needs_locks = true;
+    finish(&fixture, pipeline, "-ERR the command, script or transaction ;");
+    assert_in_range(fixture.rounds, 8, 15);
+    test_close(&fixture.site.test);
+}
+
 static void a_run_can_be_killed(void **state)
 {
     fixture_t fixture;
@@ -389,6 +405,7 @@ int main(void)
         cmocka_unit_test(the_results_of_a_run_are_limited),
         cmocka_unit_test(an_endless_script_reaches_its_time_limit),
         cmocka_unit_test(a_slow_run_ends_at_the_timeout),
+        cmocka_unit_test(a_heavy_script_is_blamed_for_its_timeout),
         cmocka_unit_test(a_run_can_be_killed),
         cmocka_unit_test(an_owner_that_cannot_prepare_fails_the_whole_run),
         cmocka_unit_test(a_run_reads_no_write_from_its_future),

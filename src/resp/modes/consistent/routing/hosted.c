@@ -30,7 +30,8 @@
 #define CALL_NS          100000u /* A call in an exclusive run takes about this long, besides two round trips. */
 
 /* The error for a timeout blames the size of a script if the script has run this many rounds without waiting, or has
- * sent this many bytes of commands. If it had to wait in the second half of its time, the error blames the shard. */
+ * sent this many bytes of commands. If it had to wait in the second half of its time, the error blames the shard.
+ * Half as many rounds suffice for a script that has exceeded its sandbox. */
 #define LONG_ROUNDS       16u
 #define LONG_REPORT_BYTES (64u << 10)
 
@@ -126,8 +127,9 @@ static bool has_time_left(cake__routing_t *route)
     const cake__shard_t *obstacle =
         route->hosting.has_obstacle ? cake__shards_find(route->consistent, route->hosting.obstacle) : NULL;
     const bool has_late_obstacle = route->hosting.obstructed_ns > route->start_ns + timeout_ms / 2 * CAKE_NS_PER_MS;
+    const unsigned long_rounds = route->hosting.needs_locks ? LONG_ROUNDS / 2 : LONG_ROUNDS;
     if ((obstacle != NULL && !cake__shard_is_ready(obstacle)) || has_late_obstacle ||
-        (rounds - route->hosting.obstructed_rounds < LONG_ROUNDS && route->hosting.bytes.len < LONG_REPORT_BYTES)) {
+        (rounds - route->hosting.obstructed_rounds < long_rounds && route->hosting.bytes.len < LONG_REPORT_BYTES)) {
         cake__coordinator_fail(route, route->decider, CAKE_ENOTENOUGHNODES);
         if (obstacle != NULL) /* The host has just responded, so the error must not name it. */
             route->failed_shard = obstacle->number;
