@@ -74,6 +74,8 @@ void cake__forward_cancel(cake__session_t *session);
 bool cake__forward_prepare(const cake__resp_call_t *call);
 /* Delays a command that has to follow the invalidations of all acknowledged writes. */
 cake__outcome_t cake__forward_await_invalidations(const cake__resp_call_t *call);
+/* Delays TIME for about a second at most, until this node knows the cluster time. */
+cake__outcome_t cake__forward_await_time(const cake__resp_call_t *call);
 /* Returns the error of the round trip of cake__forward_prepare. */
 int cake__forward_error(const cake__session_t *session);
 

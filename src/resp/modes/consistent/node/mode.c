@@ -25,10 +25,14 @@ static bool admit(cake__resp_call_t *call, const cake__resp_db_t *db)
 static cake__outcome_t intercept(cake__resp_call_t *call)
 {
     const cake__session_t *session = cake__session_of(call);
-    if (session->context->phase.is_reading && !session->state.is_in_multi && strcmp(call->command->name, "time") == 0)
+    const bool is_time =
+        call->command->name[0] == 't' && !session->state.is_in_multi && strcmp(call->command->name, "time") == 0;
+    if (is_time && session->context->phase.is_reading)
         return CAKE__ELSEWHERE;
     const cake__outcome_t outcome = cake__busy_check(call);
-    return outcome == CAKE__PROCEED ? cake__forward_await_invalidations(call) : outcome;
+    if (outcome != CAKE__PROCEED)
+        return outcome;
+    return is_time ? cake__forward_await_time(call) : cake__forward_await_invalidations(call);
 }
 
 static bool is_serving(cake__resp_call_t *call)

@@ -3,6 +3,7 @@
 #include "cluster/health/port.h"
 #include "node/features.h"
 #include "node/identity.h"
+#include "cluster/health/health_test.h"
 #include "resp/server/scene_test.h"
 #include "resp/modes/consistent/site_test.h"
 
@@ -173,6 +174,26 @@ static void a_ping_that_reaches_no_leader_flushes_the_cache(void **state)
 {
     ping_without_leader(false);
     ping_without_leader(true);
+}
+
+static void time_on_a_starting_node_ignores_its_wrong_clock(void **state)
+{
+    site_t site = {0};
+    client_t client;
+    open_led_site(&site);
+    crash_node(&site.test, 3);
+    cake__host_jump_clock(cake__world_host(cluster_of(&site)->world, 3), 40000);
+    start_registers(&site.test, 3);
+    open_redis(&site, 3);
+    client_open(&client, cluster_of(&site), 3);
+    assert_false(cake__cluster_time_is_known(server_on(&site, 3)->consistent.groups));
+    say(&client, "TIME\r\n");
+    wait_ms(&site.test, 1500);
+    cake__put_u8(&client.in, 0);
+    const uint64_t true_s = cake__world_wall_ms(cluster_of(&site)->world) / 1000;
+    assert_in_range(strtoull((const char *)client.in.data + strlen("*2\r\n$10\r\n"), NULL, 10), true_s - 2, true_s);
+    client_close(&client);
+    test_close(&site.test);
 }
 
 static void an_election_disturbs_no_waiting_client(void **state)
@@ -385,6 +406,7 @@ int main(void)
         cmocka_unit_test(news_reaches_a_follower_around_a_broken_link),
         cmocka_unit_test(a_node_that_is_cut_off_releases_its_waiting_clients),
         cmocka_unit_test(a_ping_that_reaches_no_leader_flushes_the_cache),
+        cmocka_unit_test(time_on_a_starting_node_ignores_its_wrong_clock),
         cmocka_unit_test(an_election_disturbs_no_waiting_client),
         cmocka_unit_test(an_idle_node_without_a_replica_notices_a_lost_majority),
         cmocka_unit_test(a_follower_notices_the_changes_in_a_snapshot),

@@ -1,4 +1,5 @@
 /* prepare.c makes the round trips to the leader that precede some commands of this node, such as INFO and SUBSCRIBE. */
+#include "group/placement/cluster_time.h"
 #include "resp/modes/consistent/node/forward.h"
 #include "resp/session/tracking.h"
 #include "store/frontend.h"
@@ -46,6 +47,13 @@ static bool may_any_shard_be_cached(const cake__consistent_t *consistent)
     return false;
 }
 
+static void begin_draining(forward_t *forward)
+{
+    forward->draining_command = forward->session->state.commands + 1;
+    forward->drain_number = UINT64_MAX;
+    forward->drain_until_ns = cake__deadline_ns(forward->consistent->store->env, DRAIN_MS);
+}
+
 /* Returns whether the command has to ask the leader again. */
 static bool continues_draining(forward_t *forward)
 {
@@ -89,11 +97,8 @@ static bool drain_notices(cake__session_t *session, bool is_ping)
         forward->hold_ms = DRAIN_MS;
         cake__route_listen(forward->route, false);
     }
-    if (is_first) {
-        forward->draining_command = session->state.commands + 1;
-        forward->drain_number = UINT64_MAX;
-        forward->drain_until_ns = cake__deadline_ns(consistent->store->env, DRAIN_MS);
-    }
+    if (is_first)
+        begin_draining(forward);
     return false;
 }
 
@@ -116,6 +121,28 @@ cake__outcome_t cake__forward_await_invalidations(const cake__resp_call_t *call)
     if (!session->context->phase.is_writing)
         return drain_notices(session, call->command->role != ROLE_CLIENT) ? CAKE__PROCEED : CAKE__AGAIN;
     cake__session_defer(session);
+    return CAKE__AGAIN;
+}
+
+/* A node that has just started knows only its own clock. The round trips pass the time until the first heartbeats. */
+cake__outcome_t cake__forward_await_time(const cake__resp_call_t *call)
+{
+    cake__session_t *session = cake__session_of(call);
+    cake__consistent_t *consistent = session->context->consistent;
+    forward_t *forward = session->consistent->forward;
+    const bool is_first = forward == NULL || forward->draining_command != session->state.commands + 1;
+    if (!is_first)
+        forward->stage = FORWARD_IDLE;
+    if (cake__cluster_time_is_known(consistent->groups) ||
+        !session->context->dbs[session->state.db].capabilities.has_dataset ||
+        (!is_first && (forward->err != 0 || cake__now_ns(consistent->store->env) >= forward->drain_until_ns)))
+        return CAKE__PROCEED;
+    if (cake__forward_item(session, &(cake__item_t){CAKE__ITEM_SETTINGS}, FORWARD_PREPARING) != 0)
+        return CAKE__PROCEED;
+    forward = session->consistent->forward;
+    forward->is_optional = forward->awaits_leader = true;
+    if (is_first)
+        begin_draining(forward);
     return CAKE__AGAIN;
 }
 
