@@ -5,8 +5,8 @@
  *
  *      An owner then receives a call, and sends its result. A final answer without bytes orders the owner to prepare.
  *      The host receives an empty answer, and runs the script. It sends each call, and receives its result. After the
- *      script, the host sends a final message without bytes. The final answer, a u8 cake__transcript_state_t, allows the
- *      host to commit.
+ *      script, the host sends a final message without bytes. The final answer, a u8 cake__transcript_state_t, allows
+ *      the host to commit.
  *
  * The leader makes the RPCs, so their timeout detects a node that has failed. Each request and each response carries a
  * piece of a message. An empty partial piece only shows that its sender is alive. A failed RPC ends the dialog.
