@@ -210,14 +210,16 @@ static void a_watch_notices_a_key_that_was_created_and_has_expired(void **state)
     open_shards(&site);
     client_open(&watcher, &site.test.voting.cluster, 1);
     client_open(&writer, &site.test.voting.cluster, 2);
-    for (int owner = 1; owner <= NODES; owner++) {
-        const test_key_t lock = key_on(&site, owner, 0);
+    for (int i = 0; i < 2 * NODES; i++) {
+        const test_key_t lock = key_on(&site, 1 + i % NODES, 0);
         send_line(&watcher, "WATCH %s", lock.text);
         assert_heard(&watcher, "+OK\r\n");
         send_line(&writer, "SET %s 1 PX 1", lock.text);
         assert_heard(&writer, "+OK\r\n");
         wait_ms(&site.test, 2);
-        send_line(&watcher, "MULTI\r\nINCR %s\r\nEXEC", key_on(&site, 1, 1).text);
+        /* A union across shards needs a host, which asks the owner about the watch. */
+        send_line(&watcher, "MULTI\r\n%s %s %s\r\nEXEC", i < NODES ? "DEL" : "SUNIONSTORE", key_on(&site, 1, 1).text,
+                  key_on(&site, 2, 2).text);
         assert_heard(&watcher, "+OK\r\n+QUEUED\r\n*-1\r\n");
     }
     client_close(&watcher);

@@ -167,7 +167,9 @@ static bool run_call(cake__runner_t *runner, const cake__remote_call_t *call, ca
     cake__key_read_t watch;
     runner->direct.db = runner->session.state.db = call->db;
     cake__direct_begin_command(&runner->direct);
-    if (!cake__is_for_all_shards(call))
+    const bool is_validation = runner->shard_state.invocation.envelope.verb == CAKE__VERB_VALIDATE;
+    /* The check of a watch has to see an expired key before a lookup deletes that key. */
+    if (!cake__is_for_all_shards(call) && (call->kind != CAKE__REMOTE_WATCH || is_validation))
         (void)cake__direct_peek(txn, call->key);
     if (!runner->context.dbs[call->db].exists ||
         (call->kind == CAKE__REMOTE_SWAP && !runner->context.dbs[cake__swapped_db(call)].exists))
@@ -182,7 +184,7 @@ static bool run_call(cake__runner_t *runner, const cake__remote_call_t *call, ca
         cake__swap_apply(runner, call->db, cake__swapped_db(call));
     else if (call->kind == CAKE__REMOTE_WRITE)
         apply_write(runner, call, result);
-    else if (runner->shard_state.invocation.envelope.verb == CAKE__VERB_VALIDATE)
+    else if (is_validation)
         return false;
     else if (call->kind == CAKE__REMOTE_COPY)
         write_copy(txn, call->key, call->args, result);
