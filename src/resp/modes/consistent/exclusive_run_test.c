@@ -1,5 +1,6 @@
 /* These tests cover the scripts whose rounds do not pay (routing/exclusive_run.h).
  * ctest: no-tsan: the simulated cluster has no threads */
+#include "group/peers.h"
 #include "resp/modes/consistent/cross_shard_test.h"
 #include "resp/modes/consistent/node/busy.h"
 
@@ -231,6 +232,20 @@ static void a_run_reads_no_write_from_its_future(void **state)
     close_fixture(&fixture);
 }
 
+static void a_run_waits_for_the_time_of_its_node(void **state)
+{
+    fixture_t fixture;
+    open_impatient_fixture(&fixture);
+    cake_groups_t *groups = consistent_of(&fixture.site, 1)->groups;
+    cake__cluster_time_t *time = &groups->peers->time;
+    test_pipeline_t *pipeline = start_script(&fixture, "R('INCR',own) return R('INCR',far)");
+    for (; !pipeline->is_done; wait_ms(&fixture.site.test, 1))
+        time->goal_ms = time->epoch_ms = time->own_epoch_ms + 300;
+    finish(&fixture, pipeline, ":1;");
+    assert_in_range(count_runs(&fixture), 1, 2);
+    close_fixture(&fixture);
+}
+
 static void a_unit_that_starts_again_undoes_the_run(void **state)
 {
     fixture_t fixture;
@@ -409,6 +424,7 @@ int main(void)
         cmocka_unit_test(a_run_can_be_killed),
         cmocka_unit_test(an_owner_that_cannot_prepare_fails_the_whole_run),
         cmocka_unit_test(a_run_reads_no_write_from_its_future),
+        cmocka_unit_test(a_run_waits_for_the_time_of_its_node),
         cmocka_unit_test(a_unit_that_starts_again_undoes_the_run),
         cmocka_unit_test(a_run_is_repeated_if_its_host_fails),
         cmocka_unit_test(a_run_is_repeated_if_an_owner_fails),

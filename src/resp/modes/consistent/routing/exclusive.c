@@ -75,9 +75,13 @@ static bool has_turn(cake__routing_t *route)
 
 /* ---- Attempts ---------------------------------------------------------------------------------------------------- */
 
-/* The route keeps its turn only for an obstacle that ends soon. */
+/* The route keeps its turn only for an obstacle that ends soon. If the time of this node is ahead, each new reading
+ * would be ahead again, so the next claims wait for the refused reading, and the run then uses that reading. */
 static void conclude(cake__routing_t *route, const cake__route_part_t *obstacle)
 {
+    const bool is_ahead = obstacle != NULL && obstacle->refusal == CAKE__REFUSED_LOCKED &&
+                          (obstacle->wait_notes & CAKE__IS_UNTIMELY) != 0;
+    route->hosting.exclusivity.awaited_ms = is_ahead ? route->clock_ms : 0;
     if (obstacle != NULL && (obstacle->wait_notes & CAKE__IS_OVERDUE) != 0)
         cake__exclusive_note_need(route, obstacle->shard);
     if (obstacle != NULL && (obstacle->wait_notes & (CAKE__IS_QUEUED | CAKE__IS_UNTIMELY)) == 0)
@@ -164,7 +168,7 @@ static void begin_run(cake__routing_t *route)
     cake__coordinator_begin_commit(route);
     if (hosting->swaps)
         cake__route_announce_swap(route);
-    if (!cake__route_keeps_time(route))
+    if (hosting->exclusivity.awaited_ms == 0)
         route->clock_ms = cake__shards_time_ms(route->consistent);
     route->is_timed = true;
     CAKE__PARTS_FOR_EACH(part, route)
@@ -205,6 +209,10 @@ void cake__exclusive_start(cake__routing_t *route)
 {
     if (!has_turn(route) || !add_parts(route))
         return;
+    uint64_t *awaited_ms = &route->hosting.exclusivity.awaited_ms;
+    if (*awaited_ms > cake__shards_time_ms(route->consistent)) /* The time has stepped back. */
+        *awaited_ms = 0;
+    route->clock_ms = *awaited_ms;
     route->step = end_claims;
     CAKE__PARTS_FOR_EACH(part, route)
     {

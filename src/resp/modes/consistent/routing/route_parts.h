@@ -53,7 +53,8 @@ typedef struct cake__exclusivity {
     bool has_spent_budget;            /* An earlier run has taken so long that the script has returned to its rounds. */
     char name[CAKE__STOP_NAME_BYTES]; /* The metrics count the runs under this name. */
     bool awaits_turn;                 /* Another script of this node has its exclusive run first. */
-    uint64_t rest_ns; /* The next attempt waits until this time, so that the shards serve other requests. */
+    uint64_t awaited_ms; /* A shard has not reached this time of the previous attempt yet, unless it is 0. */
+    uint64_t rest_ns;    /* The next attempt waits until this time, so that the shards serve other requests. */
     /* The current attempt leaves out shards with buckets of these databases. Each such shard adds CAKE__ANY_SHARD. */
     uint32_t lacking_dbs;
     /* An earlier run has needed all shards of these databases, and this shard if has_needed_shard is true. */
