@@ -2,12 +2,14 @@
 #include "sim/workloads/sharded.h"
 
 #include "resp/modes/consistent/leader/runner.h"
+#include "resp/modes/consistent/routing/route_parts.h"
 
 #include <stdio.h>
 
 #define REPLACE_AFTER_NS     (300 * CAKE__SECOND_NS) /* By default, the shard of a lost node stays for this long. */
 #define SETTLING_NS          (120 * CAKE__SECOND_NS)
 #define EXCLUSIVE_LATENCY_NS (10 * CAKE_NS_PER_MS) /* On slower links, an exclusive run can exceed its time. */
+#define HOSTED_MAX           4u                    /* A node with more units that need a host has a backlog. */
 #define EXAGGERATION         64u
 #define MOVING_MESSAGES      2000u /* The moves of a shard send at most this many messages, one after the other. */
 
@@ -125,15 +127,24 @@ static cake__sharding_t *sharding_of(const cake__consistent_run_t *run, const ca
     return port == NULL ? NULL : &port->consistent.sharding;
 }
 
+static size_t count_hosted(const cake__sharding_t *sharding)
+{
+    size_t count = 0;
+    CAKE_LIST_FOR_EACH(link, &sharding->routes)
+    count += CAKE_CONTAINER_OF(link, cake__routing_t, link)->isolation == CAKE__HOSTED;
+    return count;
+}
+
 /* The programs are too short for an exclusive run, so in every fourth seed, their first report leads to one. That rule
- * pauses while such runs are waiting, because all units with a host together would overload the shards. */
+ * pauses while such runs are waiting, or while a node has a backlog, because all units with a host together would
+ * overload the shards. */
 static void provoke_exclusive_runs(const cake__consistent_run_t *run)
 {
     bool is_pausing = run->trial->seed % 4 != 0 || run->trial->plan.latency_max_ns > EXCLUSIVE_LATENCY_NS;
     CAKE__MEMBERS_FOR_EACH(node, run->trial)
     {
         const cake__sharding_t *sharding = sharding_of(run, node);
-        is_pausing |= sharding != NULL && sharding->exclusive_route != NULL;
+        is_pausing |= sharding != NULL && (sharding->exclusive_route != NULL || count_hosted(sharding) > HOSTED_MAX);
     }
     CAKE__MEMBERS_FOR_EACH(node, run->trial)
     {
