@@ -58,6 +58,7 @@ typedef struct cake__item {
     /* The remaining members are not encoded. */
     bool suits_replica;  /* The item only reads, so the replica on the client's node may run it. */
     bool has_slot_order; /* Commands on different slots may take effect in any order. */
+    bool awaits_leaders; /* An item of the node also waits for leaders that are not known yet. */
     bool has_ping;       /* A caching client has sent PING between two units, and awaits all earlier invalidations. */
     cake__staleness_t staleness;
 } cake__item_t;

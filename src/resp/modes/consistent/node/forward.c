@@ -274,6 +274,7 @@ static int submit_item(forward_t *forward, const cake__item_t *item)
     caller.on_early_replies = on_early_replies;
     caller.is_unverified = forward->is_unverified;
     caller.sees_all_shards = item->has_ping;
+    caller.awaits_leaders = item->awaits_leaders;
     caller.has_scope = session->is_cluster && item->type == CAKE__ITEM_COMMANDS && is_listing(session);
     for (unsigned bucket = 0; caller.has_scope && bucket < CAKE__BUCKETS; bucket++) {
         if (session->context->host->is_bucket_mapped_here(session, bucket))
@@ -301,7 +302,8 @@ int cake__forward_item(cake__session_t *session, const cake__item_t *item, forwa
     forward->err = submit_item(forward, item);
     forward->blocked_ns = item->attempt == CAKE__ATTEMPT_FIRST ? CAKE_NEVER : 0;
     forward->stage = forward->err == 0 ? stage : FORWARD_IDLE;
-    forward->is_optional = forward->awaits_leader = forward->may_miss_writes = forward->has_yielded = false;
+    forward->awaits_leader = item->awaits_leaders;
+    forward->is_optional = forward->may_miss_writes = forward->has_yielded = false;
     forward->hold_ms = 0;
     forward->is_unverified = is_unverified(session);
     forward->is_overtaking = item->attempt == CAKE__ATTEMPT_FIRST && item->resume.len > 0;

@@ -196,6 +196,25 @@ static void time_on_a_starting_node_ignores_its_wrong_clock(void **state)
     test_close(&site.test);
 }
 
+static void only_the_first_commands_wait_for_a_time_that_never_comes(void **state)
+{
+    site_t site = {0};
+    client_t client;
+    open_led_site(&site);
+    crash_node(&site.test, 3);
+    cluster_cut_off(cluster_of(&site), 3, true);
+    start_registers(&site.test, 3);
+    open_redis(&site, 3);
+    client_open(&client, cluster_of(&site), 3);
+    say_often(&client, "TIME\r\n", 9);
+    say(&client, "ECHO end\r\n");
+    wait_ms(&site.test, 2000);
+    cake__put_u8(&client.in, 0);
+    assert_non_null(strstr((const char *)client.in.data, "end"));
+    client_close(&client);
+    test_close(&site.test);
+}
+
 static void an_election_disturbs_no_waiting_client(void **state)
 {
     site_t site = {0};
@@ -407,6 +426,7 @@ int main(void)
         cmocka_unit_test(a_node_that_is_cut_off_releases_its_waiting_clients),
         cmocka_unit_test(a_ping_that_reaches_no_leader_flushes_the_cache),
         cmocka_unit_test(time_on_a_starting_node_ignores_its_wrong_clock),
+        cmocka_unit_test(only_the_first_commands_wait_for_a_time_that_never_comes),
         cmocka_unit_test(an_election_disturbs_no_waiting_client),
         cmocka_unit_test(an_idle_node_without_a_replica_notices_a_lost_majority),
         cmocka_unit_test(a_follower_notices_the_changes_in_a_snapshot),

@@ -47,13 +47,6 @@ static bool may_any_shard_be_cached(const cake__consistent_t *consistent)
     return false;
 }
 
-static void begin_draining(forward_t *forward)
-{
-    forward->draining_command = forward->session->state.commands + 1;
-    forward->drain_number = UINT64_MAX;
-    forward->drain_until_ns = cake__deadline_ns(forward->consistent->store->env, DRAIN_MS);
-}
-
 /* Returns whether the command has to ask the leader again. */
 static bool continues_draining(forward_t *forward)
 {
@@ -85,20 +78,23 @@ static bool drain_notices(cake__session_t *session, bool is_ping)
             cake__postponement_flush(forward);
         return false;
     }
-    if (cake__forward_item(session, &(cake__item_t){CAKE__ITEM_SETTINGS, .has_ping = true}, FORWARD_PREPARING) != 0) {
+    const cake__item_t item = {CAKE__ITEM_SETTINGS, .has_ping = true, .awaits_leaders = is_ping};
+    if (cake__forward_item(session, &item, FORWARD_PREPARING) != 0) {
         if (is_ping)
             cake__tracking_invalidate_all(session);
         return true;
     }
     forward = session->consistent->forward;
     forward->is_optional = true;
-    forward->awaits_leader = is_ping;
     if (forward->route != NULL) { /* The result is held until the effects of all shards have arrived. */
         forward->hold_ms = DRAIN_MS;
         cake__route_listen(forward->route, false);
     }
-    if (is_first)
-        begin_draining(forward);
+    if (is_first) {
+        forward->draining_command = session->state.commands + 1;
+        forward->drain_number = UINT64_MAX;
+        forward->drain_until_ns = cake__deadline_ns(consistent->store->env, DRAIN_MS);
+    }
     return false;
 }
 
@@ -124,25 +120,25 @@ cake__outcome_t cake__forward_await_invalidations(const cake__resp_call_t *call)
     return CAKE__AGAIN;
 }
 
-/* A node that has just started knows only its own clock. The round trips pass the time until the first heartbeats. */
+/* A node that has just started knows only its own clock, so the command repeats round trips until a heartbeat has
+ * provided the cluster time. Voters of version 0.5.0 never provide that time, so all commands share one deadline. */
 cake__outcome_t cake__forward_await_time(const cake__resp_call_t *call)
 {
     cake__session_t *session = cake__session_of(call);
     cake__consistent_t *consistent = session->context->consistent;
-    forward_t *forward = session->consistent->forward;
-    const bool is_first = forward == NULL || forward->draining_command != session->state.commands + 1;
-    if (!is_first)
-        forward->stage = FORWARD_IDLE;
-    if (cake__cluster_time_is_known(consistent->groups) ||
-        !session->context->dbs[session->state.db].capabilities.has_dataset ||
-        (!is_first && (forward->err != 0 || cake__now_ns(consistent->store->env) >= forward->drain_until_ns)))
+    const bool has_asked = is_in_stage(session, FORWARD_PREPARED);
+    if (has_asked)
+        session->consistent->forward->stage = FORWARD_IDLE;
+    if (cake__cluster_time_is_known(consistent->groups) || (has_asked && session->consistent->forward->err != 0) ||
+        !session->context->dbs[session->state.db].capabilities.has_dataset)
         return CAKE__PROCEED;
-    if (cake__forward_item(session, &(cake__item_t){CAKE__ITEM_SETTINGS}, FORWARD_PREPARING) != 0)
+    if (consistent->time_wait_ns == 0)
+        consistent->time_wait_ns = cake__deadline_ns(consistent->store->env, DRAIN_MS);
+    if (cake__now_ns(consistent->store->env) >= consistent->time_wait_ns ||
+        cake__forward_item(session, &(cake__item_t){CAKE__ITEM_SETTINGS, .awaits_leaders = true}, FORWARD_PREPARING) !=
+            0)
         return CAKE__PROCEED;
-    forward = session->consistent->forward;
-    forward->is_optional = forward->awaits_leader = true;
-    if (is_first)
-        begin_draining(forward);
+    session->consistent->forward->is_optional = true;
     return CAKE__AGAIN;
 }
 

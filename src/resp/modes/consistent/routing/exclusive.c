@@ -135,8 +135,10 @@ static void return_to_rounds(cake__routing_t *route)
     cake__hosting_t *hosting = &route->hosting;
     hosting->exclusivity.is_active = false;
     hosting->exclusivity.has_spent_budget = true;
+    hosting->exclusivity.rest_ns = 0;
     hosting->poor_rounds = route->consistent->sharding.poor_rounds_max;
-    hosting->poor_rounds -= (unsigned)cake__min_u64(hosting->poor_rounds, TRIAL_ROUNDS);
+    hosting->poor_rounds -=
+        (unsigned)cake__min_u64(hosting->poor_rounds, TRIAL_ROUNDS + 1); /* The report counts too. */
 }
 
 static void end_run(cake__routing_t *route)

@@ -85,6 +85,9 @@ static void retry(cake__routing_t *route, const cake__route_part_t *obstacle)
 {
     const bool is_locked = obstacle->refusal == CAKE__REFUSED_LOCKED;
     route->hosting.awaited_key = is_locked ? obstacle->verdict.key_hash : 0;
+    /* The calls of a run with a spent budget are lost unless they have reached a transcript. */
+    route->hosting.exclusivity.has_spent_budget &=
+        route->hosting.exclusivity.is_active || route->hosting.transcript.len > 0;
     distrust_transcript(&route->hosting);
     route->hosting.obstructed_rounds = route->hosting.rounds;
     route->hosting.obstructed_ns = now_ns(route);

@@ -273,7 +273,8 @@ static void ask_all_shards(cake__routing_t *route)
         route->uses.err = CAKE_ENOMEM;
         return;
     }
-    child->caller = (cake__route_caller_t){on_shards_seen, is_abandoned_if_delayed, child, .sees_all_shards = true};
+    child->caller = (cake__route_caller_t){on_shards_seen, is_abandoned_if_delayed, child, .sees_all_shards = true,
+                                           .awaits_leaders = true};
     cake__route_launch(child, cake__coordinator_start);
     cake__route_listen(child, false);
 }

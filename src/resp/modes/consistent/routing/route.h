@@ -25,7 +25,8 @@ typedef struct cake__route_caller {
     void (*on_early_replies)(void *arg);
     bool is_unverified;   /* The item may have to be abandoned at any time, so it shares no bundle. */
     bool awaits_commit;   /* The result waits until every shard has applied the transaction. */
-    bool sees_all_shards; /* The first result includes the acknowledged writes of all reachable shards. */
+    bool sees_all_shards; /* The first result includes the acknowledged writes of all shards that reply. */
+    bool awaits_leaders;  /* A broadcast also goes to each shard without a known leader whose keys may be cached. */
     bool has_scope;       /* Listings cover only the buckets in `scope`. */
     cake__bucket_set_t scope;
 } cake__route_caller_t;

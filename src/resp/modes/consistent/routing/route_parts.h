@@ -179,10 +179,10 @@ struct cake__routing {
     size_t latest_count;
     bool has_bundles;
     bool shares_bundles;
-    size_t bundle_max;  /* The next bundle has at most this many units. */
-    bool has_timed_out; /* A part or a child of the current round has timed out. */
-    bool has_seen_all_shards;
-    cake__buf_t slots; /* The units list their further slots here, as u16. */
+    size_t bundle_max;        /* The next bundle has at most this many units. */
+    bool has_timed_out;       /* A part or a child of the current round has timed out. */
+    bool has_seen_all_shards; /* Every shard whose keys may be cached has replied to the PING of the pipeline. */
+    cake__buf_t slots;        /* The units list their further slots here, as u16. */
     cake__buf_t uses;
     cake__routing_t *parent;      /* The route is a child of this pipeline, unless the pointer is NULL. */
     bool is_bundle;               /* The child fails with CAKE_EBUSY if a smaller one may succeed. */

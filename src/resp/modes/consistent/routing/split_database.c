@@ -124,9 +124,11 @@ static void divide_broadcast(cake__routing_t *route)
     route->changes_catalog = route->item.type == CAKE__ITEM_SETTINGS && route->item.body.len > 0;
     CAKE__SHARDS_FOR_EACH(shard, &route->consistent->sharding)
     {
-        const bool may_respond = shard->number == CAKE__HOME ? !shard->unit.is_down : cake__shard_is_ready(shard);
-        const bool is_awaited = route->caller.sees_all_shards && cake__shard_may_be_cached(shard);
-        if (!route->changes_catalog && (may_respond || is_awaited))
+        const bool may_respond = route->caller.awaits_leaders
+                                     ? cake__shard_is_ready(shard) || cake__shard_may_be_cached(shard)
+                                 : shard->number == CAKE__HOME ? !shard->unit.is_down
+                                                               : cake__shard_is_ready(shard);
+        if (!route->changes_catalog && may_respond)
             (void)cake__route_part(route, shard->number);
     }
     if (route->count == 0)

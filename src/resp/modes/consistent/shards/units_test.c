@@ -144,6 +144,10 @@ static void a_ping_that_misses_a_shard_flushes_the_cache(void **state)
     wait_ms(&split.site.test, 4000);
     assert_answer(alone, "PING", FLUSHED "+PONG\r\n");
     client_t *writer = connect_to(&split, split.near);
+    say(writer, "CLIENT TRACKING OFF\r\n");
+    wait_ms(&split.site.test, 200); /* Only PING waits for the missing shard. */
+    assert_int_not_equal(writer->in.len, 0);
+    assert_heard(writer, OK);
     assert_answer(writer, on_key("SET", split.near_key, "1"), OK);
     (void)snprintf(read, sizeof read, "*2\r\n$3\r\nGET\r\n$%zu\r\n%s\r\n", strlen(split.near_key), split.near_key);
     (void)snprintf(commands, sizeof commands, "%s*1\r\n$4\r\nPING\r\n%s", read, read);
