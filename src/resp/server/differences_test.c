@@ -195,7 +195,7 @@ static void ping_follows_the_invalidations_of_acknowledged_writes(void **state)
     write_unnoticed(pair, ":2\r\n", "PING\r\n");
     assert_heard(&pair->watcher, INVALIDATION "+PONG\r\n");
     set_leader_busy(pair, true);
-    assert_answer(&pair->watcher, "PING", "+PONG\r\n");
+    assert_answer(&pair->watcher, "PING", ">2\r\n$10\r\ninvalidate\r\n_\r\n+PONG\r\n");
     set_leader_busy(pair, false);
 }
 
