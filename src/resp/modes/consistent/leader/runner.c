@@ -166,9 +166,11 @@ static void run_transaction(cake__runner_t *runner, const cake__item_t *item, ca
 /* A node may report that a command without effects has not run, even if the leader has run it. */
 static void run_command(cake__runner_t *runner, cake__resp_call_t *call)
 {
-    if (call->command == NULL || cake__has_flag(call, CMD_ON_LOOP) || call->command->role == ROLE_EXEC)
+    if (call->command == NULL || cake__has_flag(call, CMD_ON_LOOP) || call->command->role == ROLE_EXEC) {
         cake__reply_error(&call->reply, "ERR the leader of the consistent databases does not know this command");
-    else if (cake__command_admit(call))
+        return;
+    }
+    if (cake__command_admit(call))
         cake__call_run(call);
     if (cake__runner_has_written(runner) && cake__has_no_effects(call->command))
         cake__txn_refuse(call->txn, "a read-only command has tried to write");

@@ -178,7 +178,7 @@ static void only_an_exclusive_run_that_needs_a_missing_shard_waits(void **state)
         char key[16];
         (void)snprintf(key, sizeof key, " %d", i);
         if (!is_near(&split, cake__bucket_of(S(key + 1))))
-            strcat(script, key);
+            (void)snprintf(script + strlen(script), sizeof script - strlen(script), "%s", key);
     }
     server_on(&split.site, split.far)->consistent.sharding.poor_rounds_max = 0;
     client_t *client = connect_to(&split, split.far), *waiting = connect_to(&split, split.far);
