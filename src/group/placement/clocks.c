@@ -70,7 +70,8 @@ void cake__clocks_stamp(const cake__group_peer_t *peer, cake__group_heartbeat_t 
     heartbeat->has_clock = true;
     heartbeat->sent_ns = cake__now_ns(groups->env);
     heartbeat->wall_ms = cake__wall_ms(groups->env);
-    heartbeat->cluster_ms = groups->peers->time.is_timekeeper ? cake__cluster_time_ms(groups) : 0;
+    heartbeat->cluster_ms =
+        groups->peers->time.is_timekeeper && groups->peers->time.is_in_use ? cake__cluster_time_ms(groups) : 0;
     heartbeat->echo_ns = peer->clock.echo_ns;
     heartbeat->held_ns = heartbeat->sent_ns - cake__min_u64(peer->clock.arrived_ns, heartbeat->sent_ns) + 1;
 }

@@ -6,6 +6,7 @@
 
 #define ROUNDING_MS 1                  /* Two readings of one clock can give epochs that differ by this much. */
 #define BIAS        (INT64_C(1) << 62) /* Adding this number to an epoch makes it positive. */
+#define SLEW_RATIO  128 /* A lag of one millisecond lasts for this many, so no TTL is shortened by 1% or more. */
 
 /* Returns false if the clock of the member is unknown. */
 static bool find_epoch(const cake__group_replica_t *replica, unsigned position, cake__epoch_range_t *out)
@@ -43,6 +44,25 @@ static bool bound_median(const cake__group_replica_t *replica, cake__epoch_range
             near |= cake__raft_bit(i);
     }
     return cake__raft_config_is_quorum(config, near);
+}
+
+/* Returns how far the unknown clocks could raise the median. Unlike the upper bound, the result ignores the delays of
+ * the heartbeats. */
+static int64_t measure_doubt(const cake__group_replica_t *replica, int64_t earliest_ms)
+{
+    const cake__raft_config_t *config = &replica->raft.config;
+    uint64_t negated[CAKE__RAFT_MEMBERS_MAX] = {0};
+    cake__raft_set_t unknown = 0;
+    cake__epoch_range_t epoch;
+    for (unsigned i = 0; i < config->count; i++) {
+        if (find_epoch(replica, i, &epoch))
+            negated[i] = (uint64_t)(BIAS - epoch.earliest_ms);
+        else
+            unknown |= cake__raft_bit(i);
+    }
+    if ((unknown & cake__raft_config_voters(config)) == 0)
+        return 0;
+    return BIAS - (int64_t)cake__raft_config_quorum_value(config, negated) - earliest_ms;
 }
 
 static void insert_sorted(int64_t *epochs, size_t count, int64_t epoch_ms)
@@ -96,14 +116,49 @@ static bool trusts_own_clock(const cake_groups_t *groups, cake__epoch_range_t bo
            llabs(time->own_epoch_ms - time->epoch_ms) <= (int64_t)(trip_ns / CAKE_NS_PER_MS) + 2 * ROUNDING_MS;
 }
 
+static int64_t lag_of(const cake__cluster_time_t *time)
+{
+    return (int64_t)((time->lag_until_ms - cake__min_u64(time->lag_until_ms, time->read_ms)) / SLEW_RATIO);
+}
+
+static void allow_lag(cake__cluster_time_t *time, int64_t lag_ms)
+{
+    time->lag_until_ms = time->read_ms + (uint64_t)lag_ms * SLEW_RATIO;
+}
+
+/* The other timekeepers would catch up with a new one, so a node that starts adopts their lag. */
+static void start_time(cake_groups_t *groups, cake__epoch_range_t bounds)
+{
+    cake__cluster_time_t *time = &groups->peers->time;
+    cake__epoch_range_t others;
+    time->is_known = true;
+    time->epoch_ms = bounds.earliest_ms;
+    time->latest_ms = 0;
+    if (bound_timekeepers(groups, &others) && others.latest_ms < bounds.earliest_ms &&
+        bounds.earliest_ms - others.latest_ms <= (int64_t)groups->node->clock.max_drift_ms) {
+        time->epoch_ms = others.earliest_ms;
+        allow_lag(time, bounds.earliest_ms - others.earliest_ms);
+    }
+    catch_up(groups, bounds.latest_ms + CAKE__TIME_STEP_MS); /* The other nodes may still be slowing down. */
+}
+
+/* A gap that far exceeds the permitted lag means that most clocks have jumped, so the time follows them. */
+static void follow_lower_bound(cake__cluster_time_t *time, int64_t earliest_ms)
+{
+    const int64_t gap_ms = earliest_ms - time->epoch_ms;
+    if (gap_ms > lag_of(time) + CAKE__TIME_STEP_MS || gap_ms <= 0)
+        time->lag_until_ms = 0;
+    else if (gap_ms < lag_of(time))
+        allow_lag(time, gap_ms);
+    if (gap_ms > lag_of(time))
+        time->epoch_ms = earliest_ms - lag_of(time);
+}
+
 static void follow_bounds(cake_groups_t *groups, cake__epoch_range_t bounds)
 {
     cake__cluster_time_t *time = &groups->peers->time;
     if (!time->is_known) {
-        time->is_known = true;
-        time->epoch_ms = bounds.earliest_ms;
-        catch_up(groups, bounds.latest_ms + CAKE__TIME_STEP_MS); /* The other nodes may still be slowing down. */
-        time->latest_ms = 0;
+        start_time(groups, bounds);
     } else if (time->epoch_ms > bounds.latest_ms + CAKE__TIME_STEP_MS) {
         cake__log(groups->node->log, CAKE_LOG_WARN,
                   "the time of the consistent databases has stepped back by %.0f seconds, because most clocks of the "
@@ -112,8 +167,7 @@ static void follow_bounds(cake_groups_t *groups, cake__epoch_range_t bounds)
         time->epoch_ms = bounds.latest_ms;
         time->latest_ms = 0;
     }
-    if (time->epoch_ms < bounds.earliest_ms)
-        time->epoch_ms = bounds.earliest_ms;
+    follow_lower_bound(time, bounds.earliest_ms);
     if (time->is_timekeeper)
         catch_up(groups, bounds.latest_ms);
     time->goal_ms = trusts_own_clock(groups, bounds)    ? time->own_epoch_ms
@@ -132,6 +186,13 @@ static void correct(cake_groups_t *groups, int64_t own_epoch_ms)
     time->is_timekeeper = replica != NULL && bound_median(replica, &bounds);
     if (time->is_timekeeper || bound_timekeepers(groups, &bounds))
         follow_bounds(groups, bounds);
+    if (!time->is_timekeeper)
+        return;
+    time->is_in_use =
+        time->is_in_use || replica->raft.leader != 0 || bound_timekeepers(groups, &(cake__epoch_range_t){0});
+    const int64_t doubt_ms = measure_doubt(replica, bounds.earliest_ms);
+    if (time->is_in_use && doubt_ms > lag_of(time))
+        allow_lag(time, doubt_ms);
 }
 
 static uint64_t read_time(cake_groups_t *groups, bool corrects)

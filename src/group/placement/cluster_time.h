@@ -7,7 +7,11 @@
  *
  * Suppose that the clocks of three voters show 100, 100 and 900, and that node 3 has restarted while node 1 is down.
  * Node 2 remembers the clock of node 1, and finds the median 100. Node 3 knows only that the median lies between 100
- * and 900. It starts at the lower bound, and would follow node 2 to any later time. */
+ * and 900. It starts at the lower bound, and would follow node 2 to any later time.
+ *
+ * Suppose instead that all nodes have restarted, and that only two voters are up, whose clocks show 60 and 100. Nobody
+ * knows which clock is right, so the time starts at 60. The third voter then returns, and shows 100. A step forward
+ * would end the leases that were granted meanwhile, so the time *lags* behind the median, and catches up slowly. */
 #ifndef CAKE_GROUP_PLACEMENT_CLUSTER_TIME_H
 #define CAKE_GROUP_PLACEMENT_CLUSTER_TIME_H
 
@@ -23,11 +27,13 @@
 typedef struct cake__cluster_time {
     bool is_known; /* Until this member becomes true, the time is that of the local clock. */
     bool is_timekeeper;
+    bool is_in_use; /* The home group has had a leader. Before that, the time neither lags nor appears in heartbeats. */
     int64_t epoch_ms;
-    int64_t goal_ms;      /* A higher epoch falls to this one. */
-    int64_t own_epoch_ms; /* The goal is based on this epoch of the local clock. */
-    uint64_t read_ms;     /* The time has last been read at this time of the monotonic clock. */
-    uint64_t latest_ms;   /* That reading has had this result. */
+    int64_t goal_ms;       /* A higher epoch falls to this one. */
+    int64_t own_epoch_ms;  /* The goal is based on this epoch of the local clock. */
+    uint64_t lag_until_ms; /* The time may lag until the monotonic clock has this value. */
+    uint64_t read_ms;      /* The time has last been read at this time of the monotonic clock. */
+    uint64_t latest_ms;    /* That reading has had this result. */
 } cake__cluster_time_t;
 
 /* Returns the cluster time. All functions run on the event loop thread. */

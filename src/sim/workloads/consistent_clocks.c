@@ -1,13 +1,17 @@
 /* consistent_clocks.c compares the expiry of keys with the true time, and stages an incident with one wrong clock.
  *
  * The random faults can make most clocks wrong, so they excuse an early expiry. One wrong clock among three or more
- * voters of the home group excuses nothing. */
+ * voters of the home group excuses nothing, even if the cluster restarts and another node returns late. */
+#include "group/placement/cluster_time.h"
 #include "group/replica.h"
 #include "sim/waivers.h"
 #include "sim/workloads/consistent.h"
 
+#include <stdlib.h>
+
 #define KEYS        6u
 #define TTL_MS      1500u
+#define ABSENCE_MS  5000u
 #define POLL_MS     200u
 #define ROUNDING_MS 10u
 #define VOTERS_MIN  3
@@ -35,8 +39,9 @@ static bool may_vanish_early(const cake__consistent_run_t *run, const cake__dema
 void cake__check_expiry(cake__consistent_run_t *run, const cake__demand_t *read)
 {
     const cake__demand_t *write = run->demands[read->target];
-    const bool is_early =
-        now_ns(run) + find_slack_ns(run->trial) < write->sent_ns + write->duration_ms * CAKE_NS_PER_MS;
+    const uint64_t ttl_ns = write->duration_ms * CAKE_NS_PER_MS;
+    const uint64_t slew_ns = run->has_one_wrong_clock ? ttl_ns / 100 : 0; /* A time that lags runs slightly faster. */
+    const bool is_early = now_ns(run) + find_slack_ns(run->trial) + slew_ns < write->sent_ns + ttl_ns;
     if (is_early && !cake__waive(run->trial, "unchecked-expiry", may_vanish_early(run, write)))
         (void)cake__demand_require(run, read->number, false, "has missed a key whose TTL has not passed");
 }
@@ -81,6 +86,29 @@ static void follow_key(cake__consistent_run_t *run, const cake__demand_t *write)
         (void)cake__demand_require(run, read->number, write->expired_tick != 0, "has found a key after its TTL");
 }
 
+/* The nodes that return first may be unable to tell which of their clocks is wrong. */
+static void restart_without_one_node(cake__consistent_run_t *run, const cake__trial_node_t *wrong)
+{
+    cake__trial_t *trial = run->trial;
+    cake__trial_node_t *late = draw_node(run);
+    if (late == wrong || !cake__may_requests_fail(run) || (trial->options.faults & CAKE_SIM_CRASH) == 0)
+        return;
+    cake__note(trial, "all nodes restart, and node %u returns late", late->id);
+    CAKE__MEMBERS_FOR_EACH(node, trial)
+    cake__node_crash(node, CAKE__CRASH_RESET);
+    CAKE__MEMBERS_FOR_EACH(node, trial)
+    {
+        if (node != late)
+            cake__node_up(node, true);
+    }
+    cake__world_run_for(trial->world, ABSENCE_MS * CAKE_NS_PER_MS);
+    const cake__demand_t *write = ask(run, (cake__demand_t){.kind = CAKE__DEMAND_SET_TTL, .duration_ms = TTL_MS});
+    cake__node_up(late, true);
+    trial->calm_since_ns = now_ns(run);
+    if (write->outcome == CAKE__DEMAND_SUCCEEDED)
+        follow_key(run, write);
+}
+
 /* The clock jumps while a key exists. Finally, the true time catches up with a clock that is ahead, because nodes
  * reject timestamps from the future. */
 void cake__falsify_one_clock(cake__consistent_run_t *run)
@@ -102,6 +130,8 @@ void cake__falsify_one_clock(cake__consistent_run_t *run)
         if (write->outcome == CAKE__DEMAND_SUCCEEDED)
             follow_key(run, write);
     }
+    if (llabs(error_ms) < (int64_t)CAKE__TIME_STEP_MS && !cake__has_failed(trial))
+        restart_without_one_node(run, node);
     run->has_one_wrong_clock = false;
     cake__world_jump_clock(trial->world, error_ms > 0 ? (uint64_t)error_ms : 0);
     cake__host_mend_clock(node->host);

@@ -1,4 +1,5 @@
 /* These tests check the cluster time, and that all shards of a transaction use the same reading of it. */
+#include "cluster/health/health_test.h"
 #include "group/peers.h"
 #include "resp/modes/consistent/cross_shard_test.h"
 
@@ -99,6 +100,62 @@ static void a_node_that_lacks_a_voter_follows_the_other_timekeepers(void **state
     wait_ms(&fixture.site.test, 500);
     assert_true(llabs(error_of(&fixture, 2)) <= 5);
     cake__host_resume(fixture.site.test.voting.cluster.members[3].host);
+    test_close(&fixture.site.test);
+}
+
+static void restart_with_redis(fixture_t *fixture, int id)
+{
+    start_registers(&fixture->site.test, id);
+    open_redis(&fixture->site, id);
+}
+
+/* The nodes 1 and 2 cannot know which of their clocks is wrong. Node 3 decides that question after its return. */
+static void return_late(int slow_id)
+{
+    fixture_t fixture = {0};
+    open_led_site(&fixture.site);
+    shift_clock(&fixture, slow_id, -40000);
+    for (int id = 1; id <= NODES; id++)
+        crash_node(&fixture.site.test, id);
+    restart_with_redis(&fixture, 1);
+    restart_with_redis(&fixture, 2);
+    wait_ms(&fixture.site.test, 10000);
+    assert_reply(&fixture.site, 2, "SET lock a NX PX 30000\r\n", "+OK\r\n");
+    restart_with_redis(&fixture, 3);
+    wait_ms(&fixture.site.test, 29000);
+    assert_reply(&fixture.site, 3, "EXISTS lock\r\n", ":1\r\n");
+    for (int id = 1; id <= NODES; id++)
+        assert_in_range(error_of(&fixture, id) + 40000, 200, 400);
+    wait_ms(&fixture.site.test, 1100);
+    assert_reply(&fixture.site, 3, "EXISTS lock\r\n", ":0\r\n");
+
+    cake__world_jump_clock(fixture.site.test.voting.cluster.world, 3600000);
+    wait_ms(&fixture.site.test, 1000);
+    assert_true(llabs(error_of(&fixture, 2)) <= 5);
+    test_close(&fixture.site.test);
+}
+
+/* Node 3 hears either the slow clock or the correct one first. */
+static void the_return_of_a_voter_shortens_no_lease(void **state)
+{
+    return_late(1);
+    return_late(2);
+}
+
+static void a_slow_clock_leaves_no_lag_if_all_voters_start_together(void **state)
+{
+    fixture_t fixture = {0};
+    open_led_site(&fixture.site);
+    shift_clock(&fixture, 1, -40000);
+    for (int id = 1; id <= NODES; id++)
+        crash_node(&fixture.site.test, id);
+    for (int id = 1; id <= NODES; id++) {
+        restart_with_redis(&fixture, id);
+        wait_ms(&fixture.site.test, id == 2 ? 150 : 0);
+    }
+    wait_ms(&fixture.site.test, 5000);
+    for (int id = 1; id <= NODES; id++)
+        assert_true(llabs(error_of(&fixture, id)) <= 5);
     test_close(&fixture.site.test);
 }
 
@@ -325,6 +382,8 @@ int main(void)
         cmocka_unit_test(the_time_follows_the_majority_without_running_backward),
         cmocka_unit_test(clocks_without_a_majority_change_no_time),
         cmocka_unit_test(a_node_that_lacks_a_voter_follows_the_other_timekeepers),
+        cmocka_unit_test(the_return_of_a_voter_shortens_no_lease),
+        cmocka_unit_test(a_slow_clock_leaves_no_lag_if_all_voters_start_together),
         cmocka_unit_test(one_timekeeper_pulls_no_other_node_forward),
         cmocka_unit_test(a_node_without_a_replica_follows_the_timekeepers),
         cmocka_unit_test(a_leader_starts_no_earlier_than_its_predecessor),
