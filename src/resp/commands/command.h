@@ -77,6 +77,8 @@ typedef enum cake__command_role {
     ROLE_SUBSCRIBE, /* All arguments are channels or patterns to which the command subscribes. */
     ROLE_WAIT,      /* The command waits for replicas. */
     ROLE_WAITAOF,   /* The command waits for disks. */
+    ROLE_PING,      /* The command lets a caching client catch up with its invalidations. */
+    ROLE_TIME,      /* The command needs the cluster time. */
 } cake__command_role_t;
 
 /* A spread says how a sharded database runs a command on several slots (slots.h). The order of the values matters. */

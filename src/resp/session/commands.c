@@ -93,7 +93,7 @@ const cake__command_t cake__session_commands[] = {
     {"echo", run_echo, 2, CMD_NO_DATA | CMD_PRIVATE | CMD_FAST, GROUP_CONNECTION, NO_KEYS,
      "message", "Returns its argument."},
     {"ping", run_ping, -1, CMD_NO_DATA | CMD_PRIVATE | CMD_FAST | CMD_ALLOW_SUBSCRIBED, GROUP_CONNECTION, NO_KEYS,
-     "[message]", "Tests the connection."},
+     "[message]", "Tests the connection.", .role = ROLE_PING},
     {"readonly", cake__run_ok, 1, CMD_NO_DATA | CMD_PRIVATE | CMD_FAST, GROUP_CLUSTER, NO_KEYS,
      "", "Lets the Cluster port serve all reads without MOVED."},
     {"readwrite", cake__run_ok, 1, CMD_NO_DATA | CMD_PRIVATE | CMD_FAST, GROUP_CLUSTER, NO_KEYS,
@@ -101,7 +101,7 @@ const cake__command_t cake__session_commands[] = {
     {"select", run_select, 2, CMD_NO_DATA | CMD_PRIVATE | CMD_FAST | CMD_NO_SCRIPT | CMD_ALLOW_BUSY, GROUP_CONNECTION,
      NO_KEYS, "db", "Selects a database.", .role = ROLE_SELECT},
     {"time", run_time, 1, CMD_NO_DATA | CMD_PRIVATE | CMD_FAST, GROUP_SERVER, NO_KEYS,
-     "", "Returns the time of this node."},
+     "", "Returns the time of this node.", .role = ROLE_TIME},
     {NULL},
 };
 /* clang-format on */

@@ -256,7 +256,8 @@ void cake__use_large_values(cake__consistent_run_t *run);
 /* consistent_clocks.c */
 /* Checks a read that has not found a key with a TTL, although that key has existed. */
 void cake__check_expiry(cake__consistent_run_t *run, const cake__demand_t *read);
-/* Stages its incident if the home group has enough voters. Time passes in this function. */
+/* Gives one node a wrong clock, and checks that keys still expire on time. The function does nothing unless the home
+ * group has three voters. Simulated time passes during the call. */
 void cake__falsify_one_clock(cake__consistent_run_t *run);
 
 /* consistent_clients.c */

@@ -134,7 +134,7 @@ typedef struct cake__envelope {
     union {
         uint64_t version;
         uint64_t checksum;  /* A transferred value has this checksum. */
-        uint64_t budget_ms; /* The host of an exclusive run guesses again after this time, unless it is 0. */
+        uint64_t budget_ms; /* After this time, a script leaves its exclusive run for further rounds. 0 is no limit. */
         uint64_t functions; /* The functions of the source have this digest. Version 0.4.0 sends 0. */
     };
     union {

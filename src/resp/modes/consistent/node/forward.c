@@ -759,7 +759,7 @@ static bool take_reply(cake__resp_call_t *call)
  * that does not write. */
 static cake__outcome_t run_local_command(forward_t *forward, cake__resp_call_t *call)
 {
-    if (forward->session->tracking.is_on && !forward->has_yielded && cake__arg_is(call->argv[0], "ping")) {
+    if (forward->session->tracking.is_on && !forward->has_yielded && call->command->role == ROLE_PING) {
         forward->has_yielded = !forward->session->context->phase.is_writing;
         if (!forward->has_yielded)
             cake__session_defer(forward->session);

@@ -53,7 +53,7 @@ typedef struct cake__forward {
         cake__buf_t invalidations;
         cake_timer_t timer; /* The timer runs until the postponement ends. */
         cake__list_t link;
-        bool flushes;
+        bool flushes; /* An invalidation of all keys is due. */
     } postponement;
     cake__buf_t bytes;
     cake__item_result_t result;

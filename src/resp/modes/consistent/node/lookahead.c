@@ -265,7 +265,7 @@ static bool skip_local_command(scan_t *scan)
 {
     const cake__tracking_t *tracking = &scan->session->tracking;
     if (only_replies(scan->command)) {
-        const bool is_ping = tracking->is_on && is_named(scan->command, "ping");
+        const bool is_ping = tracking->is_on && scan->command->role == ROLE_PING;
         /* An item for the home group alone cannot cover the keys that the client has cached from the shards. */
         if (is_ping && !scan->is_sharded && atomic_load(&scan->session->context->consistent->sharding.dbs) != 0)
             return false;

@@ -25,8 +25,7 @@ static bool admit(cake__resp_call_t *call, const cake__resp_db_t *db)
 static cake__outcome_t intercept(cake__resp_call_t *call)
 {
     const cake__session_t *session = cake__session_of(call);
-    const bool is_time =
-        call->command->name[0] == 't' && !session->state.is_in_multi && strcmp(call->command->name, "time") == 0;
+    const bool is_time = call->command->role == ROLE_TIME && !session->state.is_in_multi;
     if (is_time && session->context->phase.is_reading)
         return CAKE__ELSEWHERE;
     const cake__outcome_t outcome = cake__busy_check(call);

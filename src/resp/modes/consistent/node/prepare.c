@@ -70,8 +70,9 @@ static bool drain_notices(cake__session_t *session, bool is_ping)
     cake__consistent_t *consistent = session->context->consistent;
     forward_t *forward = session->consistent->forward;
     const bool is_first = forward == NULL || forward->draining_command != session->state.commands + 1;
-    if (is_first ? !(is_ping ? may_any_shard_be_cached : cake__consistent_is_ready)(consistent)
-                 : forward->stage != FORWARD_PREPARED)
+    if (is_first && !(is_ping ? may_any_shard_be_cached(consistent) : cake__consistent_is_ready(consistent)))
+        return true;
+    if (!is_first && forward->stage != FORWARD_PREPARED) /* The command has yielded. */
         return true;
     if (!is_first && !continues_draining(forward)) {
         if (is_ping && forward->may_miss_writes)
@@ -103,7 +104,7 @@ static bool follows_invalidations(const cake__resp_call_t *call)
 {
     if (call->command->role == ROLE_CLIENT)
         return cake__command_resolve(call->command, call->argv, call->argc)->role == ROLE_TRACKING;
-    return cake__session_of(call)->tracking.is_on && cake__arg_is(call->argv[0], "ping");
+    return cake__session_of(call)->tracking.is_on && call->command->role == ROLE_PING;
 }
 
 /* No notices are delivered while a step writes. */
@@ -115,7 +116,7 @@ cake__outcome_t cake__forward_await_invalidations(const cake__resp_call_t *call)
     if (session->context->phase.is_reading)
         return CAKE__ELSEWHERE;
     if (!session->context->phase.is_writing)
-        return drain_notices(session, call->command->role != ROLE_CLIENT) ? CAKE__PROCEED : CAKE__AGAIN;
+        return drain_notices(session, call->command->role == ROLE_PING) ? CAKE__PROCEED : CAKE__AGAIN;
     cake__session_defer(session);
     return CAKE__AGAIN;
 }

@@ -52,7 +52,7 @@ typedef struct cake__exclusivity {
     bool is_active;                   /* The next attempt is an exclusive run, and not a round. */
     bool has_spent_budget;            /* An earlier run has taken so long that the script has returned to its rounds. */
     char name[CAKE__STOP_NAME_BYTES]; /* The metrics count the runs under this name. */
-    bool awaits_turn;                 /* Another script of this node has its exclusive run first. */
+    bool awaits_turn;                 /* The script waits until an earlier script of this node has finished its run. */
     uint64_t awaited_ms; /* A shard has not reached this time of the previous attempt yet, unless it is 0. */
     uint64_t rest_ns;    /* The next attempt waits until this time, so that the shards serve other requests. */
     /* The current attempt leaves out shards with buckets of these databases. Each such shard adds CAKE__ANY_SHARD. */
@@ -180,7 +180,7 @@ struct cake__routing {
     bool has_bundles;
     bool shares_bundles;
     size_t bundle_max;        /* The next bundle has at most this many units. */
-    bool has_timed_out;       /* A part or a child of the current round has timed out. */
+    bool has_timed_out;       /* A request to a shard, or a nested route, has timed out in this round. */
     bool has_seen_all_shards; /* Every shard whose keys may be cached has replied to the PING of the pipeline. */
     cake__buf_t slots;        /* The units list their further slots here, as u16. */
     cake__buf_t uses;

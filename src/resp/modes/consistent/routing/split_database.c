@@ -116,19 +116,23 @@ void cake__route_announce_swap(cake__routing_t *route)
 
 /* ---- The items of a node ----------------------------------------------------------------------------------------- */
 
+/* PING also waits for a shard whose leader is not known yet. */
+static bool is_worth_asking(const cake__routing_t *route, const cake__shard_t *shard)
+{
+    if (route->caller.awaits_leaders)
+        return cake__shard_is_ready(shard) || cake__shard_may_be_cached(shard);
+    return shard->number == CAKE__HOME ? !shard->unit.is_down : cake__shard_is_ready(shard);
+}
+
 /* New settings go to the home group, and reach the shards with its catalog. Any other item waits for a home group
- * that is down only if no shard has a leader either. PING also waits for a shard whose leader is not known yet. */
+ * that is down only if no shard has a leader either. */
 static void divide_broadcast(cake__routing_t *route)
 {
     route->isolation = CAKE__BEST_EFFORT;
     route->changes_catalog = route->item.type == CAKE__ITEM_SETTINGS && route->item.body.len > 0;
     CAKE__SHARDS_FOR_EACH(shard, &route->consistent->sharding)
     {
-        const bool may_respond = route->caller.awaits_leaders
-                                     ? cake__shard_is_ready(shard) || cake__shard_may_be_cached(shard)
-                                 : shard->number == CAKE__HOME ? !shard->unit.is_down
-                                                               : cake__shard_is_ready(shard);
-        if (!route->changes_catalog && may_respond)
+        if (!route->changes_catalog && is_worth_asking(route, shard))
             (void)cake__route_part(route, shard->number);
     }
     if (route->count == 0)
