@@ -125,7 +125,7 @@ typedef struct cake__group_heartbeat {
     uint64_t room_bytes; /* The sender's disk has this much room (disk_reserve.h). UINT64_MAX means no known limit. */
     cake_slice_t disk_path; /* The path is empty while the disk has room for the largest entry. */
     uint64_t held_ns;    /* The echoed heartbeat has arrived this long before sent_ns. It is 0 up to version 0.4.0. */
-    uint64_t cluster_ms; /* Only a timekeeper sends its cluster time (cluster_time.h). Other nodes send 0. */
+    uint64_t cluster_ms; /* Only a timekeeper whose time is in use sends that time (cluster_time.h). Others send 0. */
 } cake__group_heartbeat_t;
 
 typedef enum cake__group_request_kind {

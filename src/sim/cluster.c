@@ -60,6 +60,8 @@ static cake__version_t draw_version(const cake__trial_node_t *node)
     cake__version_t own = cake__version_own();
     if (cake__is_old_node(node))
         return cake__old_version();
+    if (cake__has_previous_version(node))
+        return cake__previous_version();
     if (cake__lacks_settings(node))
         own.features &= ~(UINT64_C(1) << CAKE__FEATURE_SETTINGS);
     return trial->plan.has_versions && (drawn & 1) != 0 ? CAKE__VERSION_RELEASED : own;

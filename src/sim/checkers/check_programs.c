@@ -196,10 +196,10 @@ static bool complete_order(search_t *search, unsigned done, unsigned unknowns_le
 static bool precedes(const cake__consistent_run_t *run, const cake__program_t *earlier, const cake__program_t *later)
 {
     const cake__demand_t *first = run->demands[earlier->number], *second = run->demands[later->number];
+    const bool has_slot_order = cake__program_has_slot_order(later) || cake__has_mixed_versions(run->trial);
     return first->outcome == CAKE__DEMAND_SUCCEEDED &&
            (first->reply_tick < second->sent_tick ||
-            (earlier->pipeline == later->pipeline &&
-             (!cake__program_has_slot_order(later) || (earlier->keys & later->keys) != 0) &&
+            (earlier->pipeline == later->pipeline && (!has_slot_order || (earlier->keys & later->keys) != 0) &&
              second->outcome == CAKE__DEMAND_SUCCEEDED));
 }
 
@@ -230,12 +230,14 @@ static void describe_history(search_t *search)
     }
 }
 
-/* Clocks that differ by more than CAKE__TIME_STEP_MS can set the cluster time back. The margin covers their drift. */
+/* Clocks that differ by more than CAKE__TIME_STEP_MS can set the cluster time back. The margin covers their drift.
+ * A cluster with a node of version 0.5.0 has no common time. */
 static bool may_lack_one_time(const cake__episode_t *episode)
 {
     const cake__trial_t *trial = episode->run->trial;
-    return episode->compares_clocks && (trial->plan.clock_offset_ms > CAKE__TIME_STEP_MS * 2 / 5 ||
-                                        cake__world_has_had_fault(trial->world, CAKE__FAULT_SKEW, 0));
+    return episode->compares_clocks &&
+           (cake__has_mixed_versions(trial) || trial->plan.clock_offset_ms > CAKE__TIME_STEP_MS * 2 / 5 ||
+            cake__world_has_had_fault(trial->world, CAKE__FAULT_SKEW, 0));
 }
 
 /* Most programs with an unknown outcome have not run, so the search admits one more of them in each pass. */

@@ -6,6 +6,7 @@
  *   consistent_incidents.c    isolates a node, or restores the group from a backup, after the random faults
  *   consistent_large_values.c works on large values in a further incident
  *   consistent_clocks.c       checks expiries against the true time, and gives one node a wrong clock
+ *   consistent_upgrade.c      starts some nodes with the features of version 0.5.0
  *   check_stalls.c            charges virtual time for work, and checks that no step of an event loop is too long
  *   check_consistent.c        checks the whole history against the final dataset
  *   check_datasets.c          compares the datasets of the replicas throughout the run

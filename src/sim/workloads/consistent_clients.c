@@ -372,10 +372,12 @@ static bool reports_failed_allocation(const cake__demand_t *demand, cake_slice_t
            (may_be_exec && (has_prefix(error, "EXECABORT ") || has_prefix(error, "LOADING ")));
 }
 
-/* A rescue ends the history of a key, and the journal of deletions loses an entry if it has no memory. */
+/* A rescue ends the history of a key, and the journal of deletions loses an entry if it has no memory. While a node has
+ * version 0.5.0, a move leaves that journal behind. */
 static bool may_have_lost_history(const cake__trial_t *trial)
 {
     return cake__has_operator_workload(trial) || trial->result->rescues > 0 ||
+           (cake__has_sharded_workload(trial) && cake__has_mixed_versions(trial)) ||
            cake__world_has_had_fault(trial->world, CAKE__FAULT_ALLOC, 0);
 }
 
@@ -427,7 +429,9 @@ static void check_reply(cake__pipeline_t *pipeline, cake__demand_t *demand, cake
     } else {
         run->trial->successes++;
         demand->outcome = CAKE__DEMAND_SUCCEEDED;
-        demand->predecessor = pipeline->last_success;
+        const bool has_slot_order = run->sharded != NULL && cake__has_mixed_versions(run->trial);
+        if (pipeline->last_success != 0 && !cake__waive(run->trial, "unchecked-order", has_slot_order))
+            demand->predecessor = pipeline->last_success;
         pipeline->last_success = demand->number;
         check_success(run, demand, bytes);
     }

@@ -115,7 +115,7 @@ void cake__falsify_one_clock(cake__consistent_run_t *run)
 {
     static const int64_t errors_ms[] = {900, -900, 4000, -4000, 3600000, -3600000};
     cake__trial_t *trial = run->trial;
-    if (cake__has_failed(trial) || !has_enough_voters(run))
+    if (cake__has_failed(trial) || cake__has_mixed_versions(trial) || !has_enough_voters(run))
         return;
     cake__trial_node_t *node = draw_node(run);
     const int64_t error_ms = errors_ms[cake__consistent_below(run, CAKE_COUNT_OF(errors_ms))];
