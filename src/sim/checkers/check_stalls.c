@@ -24,12 +24,9 @@ cake__execution_outcome_t cake__execute_charged(cake__executor_t *executor, cons
     const cake__consistent_t *consistent = cake__shard_of(executor)->consistent;
     const cake__runner_t *runner = cake__shard_of(executor)->runner;
     const size_t earlier_work = execution->is_first ? 0 : runner->work;
-    const uint64_t earlier_lock = cake__latest_lock(cake__shard_of(executor));
     const cake__execution_outcome_t outcome = cake__consistent_execute(executor, execution);
     cake__env_charge(consistent->store->env, (runner->work - earlier_work) * BUDGET_NS / runner->loop_budget);
     cake__trace_envelope(cake__shard_of(executor), execution, outcome);
-    if (outcome == CAKE__EXECUTED)
-        cake__check_new_lock(cake__shard_of(executor), earlier_lock);
     return outcome;
 }
 

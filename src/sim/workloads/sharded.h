@@ -9,7 +9,7 @@
  *   sharded_swaps.c     exchanges two databases with SWAPDB
  *   sharded_watches.c   watches missing keys while their buckets move
  *   sharded_caches.c    sends PING after a write of a cached key
- *   check_queues.c      checks that the shards respect the order of their claims
+ *   check_queues.c      checks that the shards wake up the requests that wait
  *   check_shards.c      checks the owners of the buckets, and the final state of the shards
  *
  * The requests of the kind CAKE__DEMAND_SPREAD use four further families of keys, each of which spans several slots:
@@ -162,10 +162,6 @@ void cake__add_cache_commands(cake__pipeline_t *pipeline, cake__demand_t *demand
 void cake__check_cache_reply(cake__consistent_run_t *run, const cake__demand_t *demand);
 
 /* check_queues.c */
-/* Returns the ID of the transaction or move that the shard has prepared last and still holds, or 0. */
-uint64_t cake__latest_lock(const cake__shard_t *shard);
-/* Call this function after each item, with the result that cake__latest_lock had before that item. */
-void cake__check_new_lock(const cake__shard_t *shard, uint64_t earlier_id);
 void cake__check_wakeups(cake__consistent_run_t *run);
 
 /* check_shards.c */
