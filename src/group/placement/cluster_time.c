@@ -4,9 +4,10 @@
 
 #include <stdlib.h>
 
-#define ROUNDING_MS 1                  /* Two readings of one clock can give epochs that differ by this much. */
-#define BIAS        (INT64_C(1) << 62) /* Adding this number to an epoch makes it positive. */
-#define SLEW_RATIO  128 /* A lag of one millisecond lasts for this many, so no TTL is shortened by 1% or more. */
+#define ROUNDING_MS     1                  /* Two readings of one clock can give epochs that differ by this much. */
+#define BIAS            (INT64_C(1) << 62) /* Adding this number to an epoch makes it positive. */
+#define SLEW_RATIO      128 /* A lag of one millisecond lasts for this many, so no TTL is shortened by 1% or more. */
+#define REPORTED_LAG_MS 1000
 
 /* Returns false if the clock of the member is unknown. */
 static bool find_epoch(const cake__group_replica_t *replica, unsigned position, cake__epoch_range_t *out)
@@ -126,32 +127,48 @@ static void allow_lag(cake__cluster_time_t *time, int64_t lag_ms)
     time->lag_until_ms = time->read_ms + (uint64_t)lag_ms * SLEW_RATIO;
 }
 
-/* The other timekeepers would catch up with a new one, so a node that starts adopts their lag. */
-static void start_time(cake_groups_t *groups, cake__epoch_range_t bounds)
+/* The other timekeepers would catch up with a new one, so that node adopts their lag. */
+static void adopt_lag(cake_groups_t *groups, cake__epoch_range_t bounds)
 {
     cake__cluster_time_t *time = &groups->peers->time;
     cake__epoch_range_t others;
+    if (!bound_timekeepers(groups, &others) || others.latest_ms >= bounds.earliest_ms ||
+        bounds.earliest_ms - others.latest_ms > (int64_t)groups->node->clock.max_drift_ms)
+        return;
+    allow_lag(time, bounds.earliest_ms - others.earliest_ms);
+}
+
+static void start_time(cake_groups_t *groups, cake__epoch_range_t bounds)
+{
+    cake__cluster_time_t *time = &groups->peers->time;
     time->is_known = true;
-    time->epoch_ms = bounds.earliest_ms;
+    time->epoch_ms = bounds.earliest_ms - lag_of(time);
     time->latest_ms = 0;
-    if (bound_timekeepers(groups, &others) && others.latest_ms < bounds.earliest_ms &&
-        bounds.earliest_ms - others.latest_ms <= (int64_t)groups->node->clock.max_drift_ms) {
-        time->epoch_ms = others.earliest_ms;
-        allow_lag(time, bounds.earliest_ms - others.earliest_ms);
-    }
     catch_up(groups, bounds.latest_ms + CAKE__TIME_STEP_MS); /* The other nodes may still be slowing down. */
 }
 
-/* A gap that far exceeds the permitted lag means that most clocks have jumped, so the time follows them. */
-static void follow_lower_bound(cake__cluster_time_t *time, int64_t earliest_ms)
+/* A gap that far exceeds the permitted lag means that most clocks have jumped, so the time follows them. A late
+ * heartbeat lowers the lower bound, so only the upper bound can prove that the lag has shrunk. */
+static void follow_lower_bound(cake__cluster_time_t *time, cake__epoch_range_t bounds)
 {
-    const int64_t gap_ms = earliest_ms - time->epoch_ms;
-    if (gap_ms > lag_of(time) + CAKE__TIME_STEP_MS || gap_ms <= 0)
+    const int64_t gap_ms = bounds.earliest_ms - time->epoch_ms, widest_gap_ms = bounds.latest_ms - time->epoch_ms;
+    if (gap_ms > lag_of(time) + CAKE__TIME_STEP_MS || widest_gap_ms <= 0)
         time->lag_until_ms = 0;
-    else if (gap_ms < lag_of(time))
-        allow_lag(time, gap_ms);
+    else if (widest_gap_ms < lag_of(time))
+        allow_lag(time, widest_gap_ms);
     if (gap_ms > lag_of(time))
-        time->epoch_ms = earliest_ms - lag_of(time);
+        time->epoch_ms = bounds.earliest_ms - lag_of(time);
+}
+
+static void report_lag(cake_groups_t *groups, int64_t gap_ms)
+{
+    cake__cluster_time_t *time = &groups->peers->time;
+    if (gap_ms > REPORTED_LAG_MS && !time->has_reported_lag)
+        cake__log(groups->node->log, CAKE_LOG_WARN,
+                  "the time of the consistent databases is %.0f seconds behind, because it has started with a wrong "
+                  "clock; it catches up within %.0f minutes, so that no key expires early",
+                  (double)gap_ms / 1000, (double)gap_ms * SLEW_RATIO / 60000);
+    time->has_reported_lag = lag_of(time) > 0 && (time->has_reported_lag || gap_ms > REPORTED_LAG_MS);
 }
 
 static void follow_bounds(cake_groups_t *groups, cake__epoch_range_t bounds)
@@ -167,7 +184,8 @@ static void follow_bounds(cake_groups_t *groups, cake__epoch_range_t bounds)
         time->epoch_ms = bounds.latest_ms;
         time->latest_ms = 0;
     }
-    follow_lower_bound(time, bounds.earliest_ms);
+    follow_lower_bound(time, bounds);
+    report_lag(groups, bounds.earliest_ms - time->epoch_ms);
     if (time->is_timekeeper)
         catch_up(groups, bounds.latest_ms);
     time->goal_ms = trusts_own_clock(groups, bounds)    ? time->own_epoch_ms
@@ -183,7 +201,10 @@ static void correct(cake_groups_t *groups, int64_t own_epoch_ms)
     const cake__group_replica_t *replica = cake__group_active(groups->database);
     cake__epoch_range_t bounds;
     time->own_epoch_ms = own_epoch_ms;
+    const bool was_timekeeper = time->is_timekeeper;
     time->is_timekeeper = replica != NULL && bound_median(replica, &bounds);
+    if (time->is_timekeeper && !was_timekeeper)
+        adopt_lag(groups, bounds);
     if (time->is_timekeeper || bound_timekeepers(groups, &bounds))
         follow_bounds(groups, bounds);
     if (!time->is_timekeeper)

@@ -110,18 +110,23 @@ static void restart_with_redis(fixture_t *fixture, int id)
 }
 
 /* The nodes 1 and 2 cannot know which of their clocks is wrong. Node 3 decides that question after its return. */
+static void open_lagging_site(fixture_t *fixture, int slow_id)
+{
+    open_led_site(&fixture->site);
+    shift_clock(fixture, slow_id, -40000);
+    for (int id = 1; id <= NODES; id++)
+        crash_node(&fixture->site.test, id);
+    restart_with_redis(fixture, 1);
+    restart_with_redis(fixture, 2);
+    wait_ms(&fixture->site.test, 10000);
+    assert_reply(&fixture->site, 2, "SET lock a NX PX 30000\r\n", "+OK\r\n");
+    restart_with_redis(fixture, 3);
+}
+
 static void return_late(int slow_id)
 {
     fixture_t fixture = {0};
-    open_led_site(&fixture.site);
-    shift_clock(&fixture, slow_id, -40000);
-    for (int id = 1; id <= NODES; id++)
-        crash_node(&fixture.site.test, id);
-    restart_with_redis(&fixture, 1);
-    restart_with_redis(&fixture, 2);
-    wait_ms(&fixture.site.test, 10000);
-    assert_reply(&fixture.site, 2, "SET lock a NX PX 30000\r\n", "+OK\r\n");
-    restart_with_redis(&fixture, 3);
+    open_lagging_site(&fixture, slow_id);
     wait_ms(&fixture.site.test, 29000);
     assert_reply(&fixture.site, 3, "EXISTS lock\r\n", ":1\r\n");
     for (int id = 1; id <= NODES; id++)
@@ -140,6 +145,36 @@ static void the_return_of_a_voter_shortens_no_lease(void **state)
 {
     return_late(1);
     return_late(2);
+}
+
+static void a_late_heartbeat_keeps_the_lag(void **state)
+{
+    fixture_t fixture = {0};
+    open_lagging_site(&fixture, 1);
+    wait_ms(&fixture.site.test, 1000);
+    for (unsigned i = 0; i < 3; i++) {
+        cake__host_pause(fixture.site.test.voting.cluster.members[3].host);
+        wait_ms(&fixture.site.test, 600);
+        cake__host_resume(fixture.site.test.voting.cluster.members[3].host);
+        wait_ms(&fixture.site.test, 400);
+    }
+    assert_in_range(error_of(&fixture, 2) + 40000, 10, 50);
+    test_close(&fixture.site.test);
+}
+
+/* Node 3 knows the time, but not its lag, like a node that has just received a replica or has measured more voters. */
+static void a_new_timekeeper_keeps_the_lag(void **state)
+{
+    fixture_t fixture = {0};
+    open_lagging_site(&fixture, 1);
+    wait_ms(&fixture.site.test, 2000);
+    cake__cluster_time_t *time = &consistent_of(&fixture.site, 3)->groups->peers->time;
+    time->is_timekeeper = false;
+    time->lag_until_ms = 0;
+    wait_ms(&fixture.site.test, 2000);
+    assert_in_range(error_of(&fixture, 2) + 40000, 10, 50);
+    assert_true(time->is_timekeeper && time->has_reported_lag);
+    test_close(&fixture.site.test);
 }
 
 static void a_slow_clock_leaves_no_lag_if_all_voters_start_together(void **state)
@@ -383,6 +418,8 @@ int main(void)
         cmocka_unit_test(clocks_without_a_majority_change_no_time),
         cmocka_unit_test(a_node_that_lacks_a_voter_follows_the_other_timekeepers),
         cmocka_unit_test(the_return_of_a_voter_shortens_no_lease),
+        cmocka_unit_test(a_late_heartbeat_keeps_the_lag),
+        cmocka_unit_test(a_new_timekeeper_keeps_the_lag),
         cmocka_unit_test(a_slow_clock_leaves_no_lag_if_all_voters_start_together),
         cmocka_unit_test(one_timekeeper_pulls_no_other_node_forward),
         cmocka_unit_test(a_node_without_a_replica_follows_the_timekeepers),
