@@ -353,6 +353,22 @@ static void a_script_that_waits_too_long_for_its_turn_says_so(void **state)
     close_fixture(&fixture);
 }
 
+/* Changes of leaders can undo several runs of a script, which then needs another turn late in its time. */
+static void a_script_whose_run_was_undone_may_wait_longer(void **state)
+{
+    fixture_t fixture;
+    cake__routing_t holder;
+    open_impatient_fixture(&fixture);
+    sharding_of(&fixture)->exclusive_route = &holder;
+    test_pipeline_t *pipeline = start_script(&fixture, "R('INCR',own) return R('INCR',far)");
+    wait_ms(&fixture.site.test, 1000);
+    pipeline->route->hosting.exclusivity.rest_ns = 1;
+    wait_ms(&fixture.site.test, 6000);
+    sharding_of(&fixture)->exclusive_route = NULL;
+    finish(&fixture, pipeline, ":1;");
+    close_fixture(&fixture);
+}
+
 /* The decider of the lock does not exist, so the lock stays. */
 static void only_a_run_that_needs_an_overdue_lock_waits_for_it(void **state)
 {
@@ -432,6 +448,7 @@ int main(void)
         cmocka_unit_test(other_clients_run_between_many_runs),
         cmocka_unit_test(the_runs_of_all_nodes_take_turns),
         cmocka_unit_test(a_script_that_waits_too_long_for_its_turn_says_so),
+        cmocka_unit_test(a_script_whose_run_was_undone_may_wait_longer),
         cmocka_unit_test(only_a_run_that_needs_an_overdue_lock_waits_for_it),
         cmocka_unit_test(the_shards_serve_others_between_undone_runs),
         cmocka_unit_test(rounds_continue_while_a_node_is_older),

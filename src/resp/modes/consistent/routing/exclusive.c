@@ -50,14 +50,15 @@ void cake__exclusive_end_turn(cake__routing_t *route)
 }
 
 /* Returns false if the route waits for its turn, or has failed. A run that started late would stop the shards in vain,
- * so the route waits for only half of its time. */
+ * so the route waits for its first turn for only half of its time. */
 static bool has_turn(cake__routing_t *route)
 {
     cake__consistent_t *consistent = route->consistent;
     const cake__routing_t *holder = consistent->sharding.exclusive_route;
     const uint64_t now_ns = cake__now_ns(consistent->store->env);
     const bool is_resting = now_ns < route->hosting.exclusivity.rest_ns;
-    const bool is_late = 2 * (now_ns - route->start_ns) >= consistent->groups->options.timeout_ms * CAKE_NS_PER_MS;
+    const bool is_late = route->hosting.exclusivity.rest_ns == 0 &&
+                         2 * (now_ns - route->start_ns) >= consistent->groups->options.timeout_ms * CAKE_NS_PER_MS;
     if (holder == route)
         return true;
     cake__route_drop_claims(route, false);
@@ -68,7 +69,7 @@ static bool has_turn(cake__routing_t *route)
     route->hosting.exclusivity.awaits_turn = !is_resting;
     route->step = cake__coordinator_start;
     route->wakeups = 0;
-    if ((is_late && !is_resting) || !cake__route_wait(route, !is_resting, false))
+    if (is_late || !cake__route_wait(route, !is_resting, false))
         cake__hosted_reject(route, cake__slice_str(is_resting ? LATE_RUN : TOO_MANY_RUNS));
     return false;
 }
