@@ -5,14 +5,6 @@
  * polls its locks, orders a pipeline per slot, has no common time, and moves buckets without their deletions. */
 #include "sim/workloads/consistent.h"
 
-#define UPGRADE_ONE_IN 6u
-
-bool cake__has_mixed_versions(const cake__trial_t *trial)
-{
-    return cake__has_consistent_workload(trial) && !cake__has_operator_workload(trial) &&
-           cake__mix64(~trial->seed) % UPGRADE_ONE_IN == 0;
-}
-
 /* Node 1 is always old at first, so that no such run lacks an old node. */
 bool cake__has_previous_version(const cake__trial_node_t *node)
 {

@@ -130,9 +130,14 @@ void cake__deletion_run_step(cake__deletion_run_t *run, cake__trial_node_t *node
 /* Applies effects to a consistent database, and charges their time to its host. */
 int cake__apply_charged(void *state, const cake_entry_t *entry, cake_output_t *result);
 
+/* Returns whether the run starts with at least one node of version 0.5.0, as every sixth run does. */
+static inline bool cake__has_mixed_versions(const cake__trial_t *trial)
+{
+    return cake__has_consistent_workload(trial) && !cake__has_operator_workload(trial) &&
+           cake__mix64(~trial->seed) % 6 == 0;
+}
+
 /* consistent_upgrade.c */
-/* Returns whether the run starts with at least one node of version 0.5.0. */
-bool cake__has_mixed_versions(const cake__trial_t *trial);
 /* Returns whether the current start of the node has that version. */
 bool cake__has_previous_version(const cake__trial_node_t *node);
 cake__version_t cake__previous_version(void);
