@@ -136,8 +136,8 @@ static size_t count_hosted(const cake__sharding_t *sharding)
 }
 
 /* The programs are too short for an exclusive run, so in every fourth seed, their first report leads to one. That rule
- * pauses while such runs are waiting, or while a node has a backlog, because all units with a host together would
- * overload the shards. */
+ * applies to only two nodes. It pauses while such runs are waiting, or while a node has a backlog, because all units
+ * with a host together would overload the shards. */
 static void provoke_exclusive_runs(const cake__consistent_run_t *run)
 {
     bool is_pausing = run->trial->seed % 4 != 0 || run->trial->plan.latency_max_ns > EXCLUSIVE_LATENCY_NS;
@@ -150,7 +150,7 @@ static void provoke_exclusive_runs(const cake__consistent_run_t *run)
     {
         cake__sharding_t *sharding = sharding_of(run, node);
         if (sharding != NULL)
-            sharding->poor_rounds_max = is_pausing ? CAKE__POOR_ROUNDS : 0;
+            sharding->poor_rounds_max = is_pausing || node->id > 2 ? CAKE__POOR_ROUNDS : 0;
     }
 }
 
