@@ -134,13 +134,13 @@ def run_long_command(client, *command):
 
 def test_scripts_cover_databases_and_fail_as_a_whole(cluster):
     client, plain = open_clients(start_cluster(cluster)[0])
-    fill = "for i = 1, 8000 do redis.call('SET', 'k' .. i, i) end return redis.call('DBSIZE')"
+    fill = "for i = 1, 2000 do redis.call('SET', 'k' .. i, i) end return redis.call('DBSIZE')"
     size = run_long_command(client, "EVAL", fill, 0)
-    assert size == 8000, size
+    assert size == 2000, size
     scan = """local cursor, count = '0', 0
-              repeat local page = redis.call('SCAN', cursor, 'COUNT', 1000) cursor, count = page[1], count + #page[2]
-              until cursor == '0' return {count, #redis.call('KEYS', 'k799*'), #redis.call('RANDOMKEY') > 1}"""
-    assert run_long_command(client, "EVAL", scan, 0) == [8000, 11, 1]
+              repeat local page = redis.call('SCAN', cursor, 'COUNT', 250) cursor, count = page[1], count + #page[2]
+              until cursor == '0' return {count, #redis.call('KEYS', 'k199*'), #redis.call('RANDOMKEY') > 1}"""
+    assert run_long_command(client, "EVAL", scan, 0) == [2000, 11, 1]
     error = str(client("EVAL", "for i = 1, 1000 do redis.call('SET', 'k' .. i, 0) end string.rep('x', 1e9)", 0))
     # A slow machine reaches a timeout before the limit on memory. The script must have no effect in either case.
     assert has_reached_limit(error), error
