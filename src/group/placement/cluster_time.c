@@ -21,7 +21,8 @@ static bool find_epoch(const cake__group_replica_t *replica, unsigned position, 
     return peer == peers->self || (peer != NULL && peer->clock.verdict >= CAKE__CLOCK_CLOSE);
 }
 
-/* An unknown clock may show any time. Returns false unless a majority of the voters is near the median. */
+/* An unknown clock may show any time. Returns false unless a majority of the voters is near the median. A new replica
+ * passes through old configurations while it catches up, so only a voter can trust its list of the voters. */
 static bool bound_median(const cake__group_replica_t *replica, cake__epoch_range_t *out)
 {
     const cake__raft_config_t *config = &replica->raft.config;
@@ -29,7 +30,7 @@ static bool bound_median(const cake__group_replica_t *replica, cake__epoch_range
     uint64_t earliest[CAKE__RAFT_MEMBERS_MAX] = {0}, negated_latest[CAKE__RAFT_MEMBERS_MAX] = {0};
     cake__epoch_range_t epoch;
     cake__raft_set_t near = 0;
-    if (config->count == 0)
+    if (!cake__raft_config_is_voter(config, replica->raft.self))
         return false;
     for (unsigned i = 0; i < config->count; i++) {
         if (!find_epoch(replica, i, &epoch))

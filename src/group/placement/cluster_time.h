@@ -1,9 +1,9 @@
 /* cluster_time.h gives all nodes nearly the same Unix time, which a minority of wrong clocks cannot change.
  *
- * The time advances with the monotonic clock, and heartbeats correct it. A *timekeeper* is a node with a replica of the
- * home group that has measured a majority of that group's voters (clocks.h). It keeps its time within the bounds of
- * their median. A delayed heartbeat only widens the bounds, so it changes nothing. Within those bounds, a timekeeper
- * catches up with the times of the other timekeepers. All other nodes follow the median of the timekeepers.
+ * The time advances with the monotonic clock, and heartbeats correct it. A *timekeeper* is a voter of the home group
+ * that has measured a majority of that group's voters (clocks.h). It keeps its time within the bounds of their median.
+ * A delayed heartbeat only widens the bounds, so it changes nothing. Within those bounds, a timekeeper catches up with
+ * the times of the other timekeepers. All other nodes follow the median of the timekeepers.
  *
  * Suppose that the clocks of three voters show 100, 100 and 900, and that node 3 has restarted while node 1 is down.
  * Node 2 remembers the clock of node 1, and finds the median 100. Node 3 knows only that the median lies between 100

@@ -1,6 +1,7 @@
 /* These tests check the cluster time, and that all shards of a transaction use the same reading of it. */
 #include "cluster/health/health_test.h"
 #include "group/peers.h"
+#include "group/replica.h"
 #include "resp/modes/consistent/cross_shard_test.h"
 
 #define READ_TIME "local t=R('TIME') t=t[1]*1000+t[2]/1000 "
@@ -174,6 +175,25 @@ static void a_new_timekeeper_keeps_the_lag(void **state)
     wait_ms(&fixture.site.test, 2000);
     assert_in_range(error_of(&fixture, 2) + 40000, 10, 50);
     assert_true(time->is_timekeeper && time->has_reported_lag);
+    test_close(&fixture.site.test);
+}
+
+/* A new replica installs a snapshot from the time when node 1, whose clock is wrong, was the only voter. */
+static void an_old_configuration_changes_no_time(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    shift_clock(&fixture, 1, 30000);
+    wait_ms(&fixture.site.test, 1000);
+    cake_groups_t *groups = consistent_of(&fixture.site, 3)->groups;
+    cake__raft_config_t *config = &cake__group_active(groups->database)->raft.config, current = *config;
+    for (unsigned i = 0; i < current.count; i++) {
+        if (cake__raft_node_of(current.members[i].id) == 1)
+            *config = (cake__raft_config_t){{current.members[i]}, .count = 1, .old_voters = 1, .new_voters = 1};
+    }
+    cake__cluster_time_correct(groups);
+    *config = current;
+    assert_true(llabs(error_of(&fixture, 3)) <= 3);
     test_close(&fixture.site.test);
 }
 
@@ -420,6 +440,7 @@ int main(void)
         cmocka_unit_test(the_return_of_a_voter_shortens_no_lease),
         cmocka_unit_test(a_late_heartbeat_keeps_the_lag),
         cmocka_unit_test(a_new_timekeeper_keeps_the_lag),
+        cmocka_unit_test(an_old_configuration_changes_no_time),
         cmocka_unit_test(a_slow_clock_leaves_no_lag_if_all_voters_start_together),
         cmocka_unit_test(one_timekeeper_pulls_no_other_node_forward),
         cmocka_unit_test(a_node_without_a_replica_follows_the_timekeepers),
