@@ -8,6 +8,7 @@
 #define BIAS            (INT64_C(1) << 62) /* Adding this number to an epoch makes it positive. */
 #define SLEW_RATIO      128 /* A lag of one millisecond lasts for this many, so no TTL is shortened by 1% or more. */
 #define REPORTED_LAG_MS 1000
+#define LINK_MAX_MS     250 /* A message takes longer only in a backlog, as after a partition. */
 
 /* Returns false if the clock of the member is unknown. */
 static bool find_epoch(const cake__group_replica_t *replica, unsigned position, cake__epoch_range_t *out)
@@ -115,7 +116,8 @@ static bool trusts_own_clock(const cake_groups_t *groups, cake__epoch_range_t bo
         trip_ns = peer->heard_ns != 0 ? cake__max_u64(trip_ns, peer->clock.trip_ns) : trip_ns;
     }
     return time->own_epoch_ms + ROUNDING_MS >= bounds.earliest_ms && time->own_epoch_ms <= bounds.latest_ms &&
-           llabs(time->own_epoch_ms - time->epoch_ms) <= (int64_t)(trip_ns / CAKE_NS_PER_MS) + 2 * ROUNDING_MS;
+           llabs(time->own_epoch_ms - time->epoch_ms) <=
+               (int64_t)cake__min_u64(trip_ns / CAKE_NS_PER_MS, LINK_MAX_MS) + 2 * ROUNDING_MS;
 }
 
 static int64_t lag_of(const cake__cluster_time_t *time)

@@ -197,6 +197,20 @@ static void an_old_configuration_changes_no_time(void **state)
     test_close(&fixture.site.test);
 }
 
+/* The first heartbeat after a partition can be seconds old, so the bounds include the wrong clock. */
+static void a_slow_round_trip_excuses_no_wrong_clock(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    cake_groups_t *groups = consistent_of(&fixture.site, 1)->groups;
+    cake__peer_clock_t *clock = &cake__group_peer_find(groups, 2)->clock;
+    clock->trip_ns = 5000 * CAKE_NS_PER_MS;
+    clock->epoch.latest_ms += 5000;
+    shift_clock(&fixture, 1, 900);
+    assert_true(llabs(error_of(&fixture, 1)) <= 3);
+    test_close(&fixture.site.test);
+}
+
 static void a_slow_clock_leaves_no_lag_if_all_voters_start_together(void **state)
 {
     fixture_t fixture = {0};
@@ -441,6 +455,7 @@ int main(void)
         cmocka_unit_test(a_late_heartbeat_keeps_the_lag),
         cmocka_unit_test(a_new_timekeeper_keeps_the_lag),
         cmocka_unit_test(an_old_configuration_changes_no_time),
+        cmocka_unit_test(a_slow_round_trip_excuses_no_wrong_clock),
         cmocka_unit_test(a_slow_clock_leaves_no_lag_if_all_voters_start_together),
         cmocka_unit_test(one_timekeeper_pulls_no_other_node_forward),
         cmocka_unit_test(a_node_without_a_replica_follows_the_timekeepers),
