@@ -130,15 +130,24 @@ static void allow_lag(cake__cluster_time_t *time, int64_t lag_ms)
     time->lag_until_ms = time->read_ms + (uint64_t)lag_ms * SLEW_RATIO;
 }
 
-/* The other timekeepers would catch up with a new one, so that node adopts their lag. */
+static uint64_t hash_voters(const cake__raft_config_t *config)
+{
+    uint64_t hash = cake__mix64(cake__mix64(config->old_voters) + config->new_voters);
+    for (unsigned i = 0; i < config->count; i++)
+        hash = cake__mix64(hash + config->members[i].id);
+    return hash;
+}
+
+/* The median is new or belongs to other voters. No clock has jumped, so a gap to the time in use becomes a lag. */
 static void adopt_lag(cake_groups_t *groups, cake__epoch_range_t bounds)
 {
     cake__cluster_time_t *time = &groups->peers->time;
-    cake__epoch_range_t others;
-    if (!bound_timekeepers(groups, &others) || others.latest_ms >= bounds.earliest_ms ||
-        bounds.earliest_ms - others.latest_ms > (int64_t)groups->node->clock.max_drift_ms)
+    cake__epoch_range_t used = {time->epoch_ms, time->epoch_ms};
+    if ((!time->is_in_use && !bound_timekeepers(groups, &used)) || used.latest_ms >= bounds.earliest_ms ||
+        bounds.earliest_ms - used.latest_ms > (int64_t)groups->node->clock.max_drift_ms)
         return;
-    allow_lag(time, bounds.earliest_ms - others.earliest_ms);
+    if (bounds.earliest_ms - used.earliest_ms > lag_of(time))
+        allow_lag(time, bounds.earliest_ms - used.earliest_ms);
 }
 
 static void start_time(cake_groups_t *groups, cake__epoch_range_t bounds)
@@ -204,10 +213,11 @@ static void correct(cake_groups_t *groups, int64_t own_epoch_ms)
     const cake__group_replica_t *replica = cake__group_active(groups->database);
     cake__epoch_range_t bounds;
     time->own_epoch_ms = own_epoch_ms;
-    const bool was_timekeeper = time->is_timekeeper;
     time->is_timekeeper = replica != NULL && bound_median(replica, &bounds);
-    if (time->is_timekeeper && !was_timekeeper)
+    const uint64_t voters = time->is_timekeeper ? hash_voters(&replica->raft.config) : 0;
+    if (time->is_timekeeper && voters != time->voters)
         adopt_lag(groups, bounds);
+    time->voters = voters;
     if (time->is_timekeeper || bound_timekeepers(groups, &bounds))
         follow_bounds(groups, bounds);
     if (!time->is_timekeeper)

@@ -170,7 +170,7 @@ static void a_new_timekeeper_keeps_the_lag(void **state)
     open_lagging_site(&fixture, 1);
     wait_ms(&fixture.site.test, 2000);
     cake__cluster_time_t *time = &consistent_of(&fixture.site, 3)->groups->peers->time;
-    time->is_timekeeper = false;
+    time->voters = 0;
     time->lag_until_ms = 0;
     wait_ms(&fixture.site.test, 2000);
     assert_in_range(error_of(&fixture, 2) + 40000, 10, 50);
@@ -178,14 +178,10 @@ static void a_new_timekeeper_keeps_the_lag(void **state)
     test_close(&fixture.site.test);
 }
 
-/* A new replica installs a snapshot from the time when node 1, whose clock is wrong, was the only voter. */
-static void an_old_configuration_changes_no_time(void **state)
+/* The node corrects its time once by a configuration whose only voter is node 1. */
+static void pass_sole_voter(fixture_t *fixture, int id)
 {
-    fixture_t fixture;
-    open_fixture(&fixture);
-    shift_clock(&fixture, 1, 30000);
-    wait_ms(&fixture.site.test, 1000);
-    cake_groups_t *groups = consistent_of(&fixture.site, 3)->groups;
+    cake_groups_t *groups = consistent_of(&fixture->site, id)->groups;
     cake__raft_config_t *config = &cake__group_active(groups->database)->raft.config, current = *config;
     for (unsigned i = 0; i < current.count; i++) {
         if (cake__raft_node_of(current.members[i].id) == 1)
@@ -193,7 +189,28 @@ static void an_old_configuration_changes_no_time(void **state)
     }
     cake__cluster_time_correct(groups);
     *config = current;
+}
+
+/* A new replica installs a snapshot from the time when node 1, whose clock is wrong, was the only voter. */
+static void an_old_configuration_changes_no_time(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    shift_clock(&fixture, 1, 3600000);
+    wait_ms(&fixture.site.test, 1000);
+    pass_sole_voter(&fixture, 3);
     assert_true(llabs(error_of(&fixture, 3)) <= 3);
+    test_close(&fixture.site.test);
+}
+
+static void a_change_of_the_voters_keeps_the_lag(void **state)
+{
+    fixture_t fixture = {0};
+    open_lagging_site(&fixture, 1);
+    wait_ms(&fixture.site.test, 2000);
+    pass_sole_voter(&fixture, 1);
+    wait_ms(&fixture.site.test, 2000);
+    assert_in_range(error_of(&fixture, 1) + 40000, 10, 50);
     test_close(&fixture.site.test);
 }
 
@@ -455,6 +472,7 @@ int main(void)
         cmocka_unit_test(a_late_heartbeat_keeps_the_lag),
         cmocka_unit_test(a_new_timekeeper_keeps_the_lag),
         cmocka_unit_test(an_old_configuration_changes_no_time),
+        cmocka_unit_test(a_change_of_the_voters_keeps_the_lag),
         cmocka_unit_test(a_slow_round_trip_excuses_no_wrong_clock),
         cmocka_unit_test(a_slow_clock_leaves_no_lag_if_all_voters_start_together),
         cmocka_unit_test(one_timekeeper_pulls_no_other_node_forward),
