@@ -153,13 +153,16 @@ void cake__trial_groups_visit(cake__trial_node_t *node)
     env->ops->post(env, &host->visit);
 }
 
+static void on_drain_timer(void *arg);
+
 /* Each node drains for a third of the time, until the faults end. The sharded workload spares one node, because a
- * group cannot be created while all nodes drain. */
-static void on_drain_timer(void *arg)
+ * group cannot be created while all nodes drain. The consistent workload creates its group at the start, so it spares
+ * a node only then. */
+static void draw_drains(cake__trial_t *trial, uint64_t spared)
 {
-    cake__trial_t *trial = arg;
     (void)cake__next_client(trial, CAKE__TRIAL_DRAW_GROUPS, trial->groups->drain_ms, on_drain_timer);
-    const uint64_t spared = cake__has_sharded_workload(trial) ? draw_below(trial, trial->node_count) : UINT64_MAX;
+    if (cake__has_sharded_workload(trial))
+        spared = draw_below(trial, trial->node_count);
     for (uint32_t i = 0; i < trial->node_count; i++) {
         cake__trial_node_t *node = trial->nodes[i];
         if (node->state != CAKE__IS_UP)
@@ -169,11 +172,16 @@ static void on_drain_timer(void *arg)
     }
 }
 
+static void on_drain_timer(void *arg)
+{
+    draw_drains(arg, UINT64_MAX);
+}
+
 void cake__trial_groups_start(cake__trial_t *trial)
 {
     if (trial->groups == NULL || trial->groups->drain_ms == 0)
         return;
-    on_drain_timer(trial);
+    draw_drains(trial, cake__has_consistent_workload(trial) ? 0 : UINT64_MAX);
     cake__world_at(trial->world, trial->chaos_ends_ns + 1, on_drain_timer, trial);
 }
 
