@@ -8,7 +8,7 @@
 #define BIAS            (INT64_C(1) << 62) /* Adding this number to an epoch makes it positive. */
 #define SLEW_RATIO      128 /* A lag of one millisecond lasts for this many, so no TTL is shortened by 1% or more. */
 #define REPORTED_LAG_MS 1000
-#define LINK_MAX_MS     250 /* A message takes longer only in a backlog, as after a partition. */
+#define LINK_MAX_MS     250 /* A longer round trip is assumed to come from queued messages, not from the network. */
 
 /* Returns false if the clock of the member is unknown. */
 static bool find_epoch(const cake__group_replica_t *replica, unsigned position, cake__epoch_range_t *out)
@@ -138,7 +138,9 @@ static uint64_t hash_voters(const cake__raft_config_t *config)
     return hash;
 }
 
-/* The median is new or belongs to other voters. No clock has jumped, so a gap to the time in use becomes a lag. */
+/* This function runs when the node becomes a timekeeper, or when the Raft configuration changes. The median may then be
+ * ahead of the cluster time although no clock has jumped. A step forward would expire keys early, so the function lets
+ * the time lag by that difference. */
 static void adopt_lag(cake_groups_t *groups, cake__epoch_range_t bounds)
 {
     cake__cluster_time_t *time = &groups->peers->time;

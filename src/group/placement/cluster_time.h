@@ -29,7 +29,7 @@ typedef struct cake__cluster_time {
     bool is_timekeeper;
     bool is_in_use; /* The home group has had a leader. Before that, the time neither lags nor appears in heartbeats. */
     bool has_reported_lag;
-    uint64_t voters; /* The latest median belongs to the configuration with this hash, unless the hash is 0. */
+    uint64_t voters; /* This hash detects changes of the Raft configuration. It is 0 except on a timekeeper. */
     int64_t epoch_ms;
     int64_t goal_ms;       /* A higher epoch falls to this one. */
     int64_t own_epoch_ms;  /* The goal is based on this epoch of the local clock. */

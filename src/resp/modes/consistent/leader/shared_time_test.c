@@ -178,7 +178,7 @@ static void a_new_timekeeper_keeps_the_lag(void **state)
     test_close(&fixture.site.test);
 }
 
-/* The node corrects its time once by a configuration whose only voter is node 1. */
+/* Makes node 1 the only voter in the node's Raft configuration, updates the time, and restores the configuration. */
 static void pass_sole_voter(fixture_t *fixture, int id)
 {
     cake_groups_t *groups = consistent_of(&fixture->site, id)->groups;
@@ -191,7 +191,7 @@ static void pass_sole_voter(fixture_t *fixture, int id)
     *config = current;
 }
 
-/* A new replica installs a snapshot from the time when node 1, whose clock is wrong, was the only voter. */
+/* A new replica can install a snapshot with an old Raft configuration. Here, its only voter has a wrong clock. */
 static void an_old_configuration_changes_no_time(void **state)
 {
     fixture_t fixture;
@@ -214,7 +214,8 @@ static void a_change_of_the_voters_keeps_the_lag(void **state)
     test_close(&fixture.site.test);
 }
 
-/* The first heartbeat after a partition can be seconds old, so the bounds include the wrong clock. */
+/* After a partition, a round trip can seem to take seconds, so node 1 has only a rough estimate of a peer's clock. Its
+ * own wrong clock fits that estimate, but node 1 must not follow it. */
 static void a_slow_round_trip_excuses_no_wrong_clock(void **state)
 {
     fixture_t fixture;
