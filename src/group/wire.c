@@ -90,10 +90,13 @@ void cake__group_heartbeat_encode(const cake__group_heartbeat_t *heartbeat, cake
     cake__put_u64(out, heartbeat->echo_ns);
     cake__put_u64(out, heartbeat->room_bytes);
     cake__put_string(out, heartbeat->disk_path);
-    if (heartbeat->held_ns != 0)
-        cake__put_u64(out, heartbeat->held_ns);
-    if (heartbeat->held_ns != 0 && heartbeat->cluster_ms != 0)
+    if (heartbeat->held_ns == 0)
+        return;
+    cake__put_u64(out, heartbeat->held_ns);
+    if (heartbeat->cluster_ms != 0 || heartbeat->lag_end_ms != 0)
         cake__put_u64(out, heartbeat->cluster_ms);
+    if (heartbeat->lag_end_ms != 0)
+        cake__put_u64(out, heartbeat->lag_end_ms);
 }
 
 bool cake__group_heartbeat_decode(cake_slice_t bytes, cake__group_heartbeat_t *out)
@@ -117,6 +120,8 @@ bool cake__group_heartbeat_decode(cake_slice_t bytes, cake__group_heartbeat_t *o
         out->held_ns = reader.err == 0 && cake__reader_left(&reader) >= sizeof(uint64_t) ? cake__get_u64(&reader) : 0;
         if (out->held_ns != 0 && cake__reader_left(&reader) >= sizeof(uint64_t))
             out->cluster_ms = cake__get_u64(&reader);
+        if (out->held_ns != 0 && cake__reader_left(&reader) >= sizeof(uint64_t))
+            out->lag_end_ms = cake__get_u64(&reader);
     }
     return reader.err == 0;
 }

@@ -126,6 +126,7 @@ typedef struct cake__group_heartbeat {
     cake_slice_t disk_path; /* The path is empty while the disk has room for the largest entry. */
     uint64_t held_ns;    /* The echoed heartbeat has arrived this long before sent_ns. It is 0 up to version 0.4.0. */
     uint64_t cluster_ms; /* Only a timekeeper whose time is in use sends that time (cluster_time.h). Others send 0. */
+    uint64_t lag_end_ms; /* The sender has stored this end of that time's lag, or 0 if the time does not lag. */
 } cake__group_heartbeat_t;
 
 typedef enum cake__group_request_kind {

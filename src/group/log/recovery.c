@@ -361,6 +361,22 @@ static int read_owners(const recovery_t *recovery)
     return err == CAKE_ENOMEM ? err : wal->owners.err;
 }
 
+/* A row that cannot be read counts as missing, because the other voters report the lag too. The first write erases
+ * a damaged row. */
+static int read_lag(cake__wal_t *wal)
+{
+    const cake_slice_t name = cake__slice_str(CAKE__LAG_ROW);
+    cake_doc_t *doc = NULL;
+    const int err = wal->storage->ops->get(wal->storage, name, name, &doc);
+    cake_slice_t value = cake_doc_value(doc);
+    if (err == 0 && cake__group_row_unseal(name, &value) && value.len == sizeof wal->lag_end_ms)
+        wal->written_lag_end_ms = wal->lag_end_ms = cake__load_le(value.data, value.len);
+    else if (err == 0 || err == CAKE_ECORRUPT)
+        wal->written_lag_end_ms = UINT64_MAX;
+    cake_doc_free(doc);
+    return err == CAKE_ENOMEM ? err : 0;
+}
+
 int cake__groups_recover(cake_groups_t *groups)
 {
     recovery_t recovery = {.groups = groups};
@@ -380,6 +396,8 @@ int cake__groups_recover(cake_groups_t *groups)
         err = check_unmarked_log(&recovery);
     if (err == 0)
         err = read_owners(&recovery);
+    if (err == 0)
+        err = read_lag(groups->wal);
     if (err == 0)
         check_identity(&recovery);
     CAKE__GROUPS_FOR_EACH(group, groups)

@@ -34,7 +34,8 @@ typedef struct cake__wal_row {
     uint64_t bytes;
 } cake__wal_row_t;
 
-#define CAKE__OWNERS_ROW "owners" /* This name is both the keyspace and the key of the row. */
+#define CAKE__OWNERS_ROW "owners"   /* This name is both the keyspace and the key of the row. */
+#define CAKE__LAG_ROW    "time-lag" /* The same holds for this name. */
 
 typedef enum cake__wal_state {
     CAKE__WAL_IDLE,
@@ -66,6 +67,11 @@ typedef struct cake__wal {
     cake__buf_t owners;
     bool are_owners_due; /* The next write stores that row, or erases it if the buffer is empty. */
 
+    /* The row CAKE__LAG_ROW has the end of the cluster time's lag (cluster_time.h). The next turn stores a new
+     * value, or erases the row for a value of 0. */
+    uint64_t lag_end_ms;
+    uint64_t written_lag_end_ms; /* The current write, or else the latest one, leaves this value in the backend. */
+
     bool is_release_due; /* A tick has to compute pinned_row again, even if little is written. */
     bool is_refetching;  /* A lane is reading rows (log_cache.h). */
     uint64_t purged_row; /* The groups have to release the rows up to this one, however short the log is. */
@@ -81,6 +87,7 @@ typedef struct cake__wal {
     bool is_new_identity; /* The row is the first one of its storage ID. */
     bool changes_metas;   /* The row is such a first one, or the write adds or removes CAKE_SHARDS_META. */
     bool writes_owners;
+    bool writes_lag;
     uint64_t started_ns;
     uint64_t stall_ns; /* The write counts as stalled at this time. */
     int result;        /* The lane owns this member while it writes. */

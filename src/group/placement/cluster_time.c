@@ -8,7 +8,8 @@
 #define BIAS            (INT64_C(1) << 62) /* Adding this number to an epoch makes it positive. */
 #define SLEW_RATIO      128 /* A lag of one millisecond lasts for this many, so no TTL is shortened by 1% or more. */
 #define REPORTED_LAG_MS 1000
-#define LINK_MAX_MS     250 /* A longer round trip is assumed to come from queued messages, not from the network. */
+#define LAG_END_STEP_MS 1000 /* The stored end of a lag may be off by this much, which changes the lag by 8 ms. */
+#define LINK_MAX_MS     250  /* A longer round trip is assumed to come from queued messages, not from the network. */
 
 /* Returns false if the clock of the member is unknown. */
 static bool find_epoch(const cake__group_replica_t *replica, unsigned position, cake__epoch_range_t *out)
@@ -138,13 +139,45 @@ static uint64_t hash_voters(const cake__raft_config_t *config)
     return hash;
 }
 
+/* Returns the largest lag that a voter has stored. No lag exceeds the distance of two clocks that form a majority, so
+ * a larger value means that the clocks have been set back since then. */
+static int64_t find_stored_lag(const cake__group_replica_t *replica, int64_t median_ms)
+{
+    const cake_groups_t *groups = replica->group->groups;
+    const cake__raft_config_t *config = &replica->raft.config;
+    const uint64_t now_ms = (uint64_t)median_ms + groups->peers->time.read_ms;
+    uint64_t end_ms = groups->wal->lag_end_ms;
+    for (unsigned i = 0; i < config->count; i++) {
+        const cake__group_peer_t *peer = cake__replica_peer(replica, config->members[i].id);
+        if (peer != NULL && cake__raft_config_is_voter(config, config->members[i].id))
+            end_ms = cake__max_u64(end_ms, peer->clock.lag_end_ms);
+    }
+    const uint64_t lag_ms = (end_ms - cake__min_u64(end_ms, now_ms)) / SLEW_RATIO;
+    return lag_ms <= groups->node->clock.max_drift_ms + CAKE__TIME_STEP_MS ? (int64_t)lag_ms : 0;
+}
+
+/* The cluster time has caught up at the end of its lag, so that end is also a time of the median. */
+static void store_lag(cake_groups_t *groups)
+{
+    const cake__cluster_time_t *time = &groups->peers->time;
+    const bool is_lagging = time->lag_until_ms > time->read_ms + LAG_END_STEP_MS;
+    const uint64_t end_ms = is_lagging ? time->lag_until_ms + (uint64_t)(time->epoch_ms + lag_of(time)) : 0;
+    const uint64_t stored_ms = groups->wal->lag_end_ms;
+    if (cake__max_u64(end_ms, stored_ms) - cake__min_u64(end_ms, stored_ms) > LAG_END_STEP_MS)
+        groups->wal->lag_end_ms = end_ms;
+}
+
 /* This function runs when the node becomes a timekeeper, or when the Raft configuration changes. The median may then be
  * ahead of the cluster time although no clock has jumped. A step forward would expire keys early, so the function lets
- * the time lag by that difference. */
-static void adopt_lag(cake_groups_t *groups, cake__epoch_range_t bounds)
+ * the time lag by that difference. If the node knows no time yet, only the stored lag shows the difference. */
+static void adopt_lag(const cake__group_replica_t *replica, cake__epoch_range_t bounds, int64_t doubt_ms)
 {
+    cake_groups_t *groups = replica->group->groups;
     cake__cluster_time_t *time = &groups->peers->time;
     cake__epoch_range_t used = {time->epoch_ms, time->epoch_ms};
+    const int64_t stored_lag_ms = find_stored_lag(replica, bounds.earliest_ms + doubt_ms);
+    if (stored_lag_ms > lag_of(time))
+        allow_lag(time, stored_lag_ms);
     if ((!time->is_in_use && !bound_timekeepers(groups, &used)) || used.latest_ms >= bounds.earliest_ms ||
         bounds.earliest_ms - used.latest_ms > (int64_t)groups->node->clock.max_drift_ms)
         return;
@@ -152,11 +185,14 @@ static void adopt_lag(cake_groups_t *groups, cake__epoch_range_t bounds)
         allow_lag(time, bounds.earliest_ms - used.earliest_ms);
 }
 
-static void start_time(cake_groups_t *groups, cake__epoch_range_t bounds)
+/* A stored lag counts from the highest possible median. Otherwise, each restart without a voter would add to it. */
+static void start_time(cake_groups_t *groups, cake__epoch_range_t bounds, int64_t doubt_ms)
 {
     cake__cluster_time_t *time = &groups->peers->time;
     time->is_known = true;
     time->epoch_ms = bounds.earliest_ms - lag_of(time);
+    if (!bound_timekeepers(groups, &(cake__epoch_range_t){0}))
+        time->epoch_ms += doubt_ms < lag_of(time) ? doubt_ms : lag_of(time);
     time->latest_ms = 0;
     catch_up(groups, bounds.latest_ms + CAKE__TIME_STEP_MS); /* The other nodes may still be slowing down. */
 }
@@ -185,11 +221,11 @@ static void report_lag(cake_groups_t *groups, int64_t gap_ms)
     time->has_reported_lag = lag_of(time) > 0 && (time->has_reported_lag || gap_ms > REPORTED_LAG_MS);
 }
 
-static void follow_bounds(cake_groups_t *groups, cake__epoch_range_t bounds)
+static void follow_bounds(cake_groups_t *groups, cake__epoch_range_t bounds, int64_t doubt_ms)
 {
     cake__cluster_time_t *time = &groups->peers->time;
     if (!time->is_known) {
-        start_time(groups, bounds);
+        start_time(groups, bounds, doubt_ms);
     } else if (time->epoch_ms > bounds.latest_ms + CAKE__TIME_STEP_MS) {
         cake__log(groups->node->log, CAKE_LOG_WARN,
                   "the time of the consistent databases has stepped back by %.0f seconds, because most clocks of the "
@@ -217,18 +253,21 @@ static void correct(cake_groups_t *groups, int64_t own_epoch_ms)
     time->own_epoch_ms = own_epoch_ms;
     time->is_timekeeper = replica != NULL && bound_median(replica, &bounds);
     const uint64_t voters = time->is_timekeeper ? hash_voters(&replica->raft.config) : 0;
+    const int64_t doubt_ms = time->is_timekeeper ? measure_doubt(replica, bounds.earliest_ms) : 0;
     if (time->is_timekeeper && voters != time->voters)
-        adopt_lag(groups, bounds);
+        adopt_lag(replica, bounds, doubt_ms);
     time->voters = voters;
     if (time->is_timekeeper || bound_timekeepers(groups, &bounds))
-        follow_bounds(groups, bounds);
+        follow_bounds(groups, bounds, doubt_ms);
     if (!time->is_timekeeper)
         return;
     time->is_in_use =
         time->is_in_use || replica->raft.leader != 0 || bound_timekeepers(groups, &(cake__epoch_range_t){0});
-    const int64_t doubt_ms = measure_doubt(replica, bounds.earliest_ms);
-    if (time->is_in_use && doubt_ms > lag_of(time))
+    if (!time->is_in_use)
+        return;
+    if (doubt_ms > lag_of(time))
         allow_lag(time, doubt_ms);
+    store_lag(groups);
 }
 
 static uint64_t read_time(cake_groups_t *groups, bool corrects)

@@ -11,7 +11,10 @@
  *
  * Suppose instead that all nodes have restarted, and that only two voters are up, whose clocks show 60 and 100. Nobody
  * knows which clock is right, so the time starts at 60. The third voter then returns, and shows 100. A step forward
- * would end the leases that were granted meanwhile, so the time *lags* behind the median, and catches up slowly. */
+ * would end the leases that were granted meanwhile, so the time *lags* behind the median, and catches up slowly.
+ *
+ * Each timekeeper stores when its lag ends, and sends that end in its heartbeats. After a restart, every majority of
+ * the voters includes such a node, so the time continues to lag. */
 #ifndef CAKE_GROUP_PLACEMENT_CLUSTER_TIME_H
 #define CAKE_GROUP_PLACEMENT_CLUSTER_TIME_H
 

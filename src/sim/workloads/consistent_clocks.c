@@ -73,10 +73,11 @@ static const cake__demand_t *ask(cake__consistent_run_t *run, cake__demand_t dem
     return run->demands[pipeline->first];
 }
 
-/* Reads the key through random nodes until its TTL has certainly passed. */
-static void follow_key(cake__consistent_run_t *run, const cake__demand_t *write)
+/* Reads the key through random nodes until its TTL and the permitted delay have certainly passed. */
+static void follow_key(cake__consistent_run_t *run, const cake__demand_t *write, uint64_t delay_ms)
 {
-    const uint64_t expired_ns = now_ns(run) + TTL_MS * CAKE_NS_PER_MS + find_slack_ns(run->trial);
+    const uint64_t expired_ns =
+        now_ns(run) + (write->duration_ms + delay_ms) * CAKE_NS_PER_MS + find_slack_ns(run->trial);
     const cake__demand_t *read;
     do {
         cake__world_run_for(run->trial->world, cake__consistent_below(run, 2 * POLL_MS) * CAKE_NS_PER_MS);
@@ -86,13 +87,8 @@ static void follow_key(cake__consistent_run_t *run, const cake__demand_t *write)
         (void)cake__demand_require(run, read->number, write->expired_tick != 0, "has found a key after its TTL");
 }
 
-/* The nodes that return first may be unable to tell which of their clocks is wrong. */
-static void restart_without_one_node(cake__consistent_run_t *run, const cake__trial_node_t *wrong)
+static void restart_all_but(cake__trial_t *trial, const cake__trial_node_t *late)
 {
-    cake__trial_t *trial = run->trial;
-    cake__trial_node_t *late = draw_node(run);
-    if (late == wrong || !cake__may_requests_fail(run) || (trial->options.faults & CAKE_SIM_CRASH) == 0)
-        return;
     cake__note(trial, "all nodes restart, and node %u returns late", late->id);
     CAKE__MEMBERS_FOR_EACH(node, trial)
     cake__node_crash(node, CAKE__CRASH_RESET);
@@ -101,12 +97,27 @@ static void restart_without_one_node(cake__consistent_run_t *run, const cake__tr
         if (node != late)
             cake__node_up(node, true);
     }
+}
+
+/* The nodes that return first may be unable to tell which of their clocks is wrong. A second restart can set the time
+ * back by the error of that clock, which prolongs the TTL. */
+static void restart_without_one_node(cake__consistent_run_t *run, const cake__trial_node_t *wrong)
+{
+    cake__trial_t *trial = run->trial;
+    cake__trial_node_t *late = draw_node(run);
+    if (late == wrong || !cake__may_requests_fail(run) || (trial->options.faults & CAKE_SIM_CRASH) == 0)
+        return;
+    const bool restarts_twice = cake__consistent_below(run, 2) == 0;
+    restart_all_but(trial, late);
     cake__world_run_for(trial->world, ABSENCE_MS * CAKE_NS_PER_MS);
-    const cake__demand_t *write = ask(run, (cake__demand_t){.kind = CAKE__DEMAND_SET_TTL, .duration_ms = TTL_MS});
+    const cake__demand_t *write =
+        ask(run, (cake__demand_t){.kind = CAKE__DEMAND_SET_TTL, .duration_ms = restarts_twice ? ABSENCE_MS : TTL_MS});
+    if (restarts_twice)
+        restart_all_but(trial, late);
     cake__node_up(late, true);
     trial->calm_since_ns = now_ns(run);
     if (write->outcome == CAKE__DEMAND_SUCCEEDED)
-        follow_key(run, write);
+        follow_key(run, write, restarts_twice ? CAKE__TIME_STEP_MS : 0);
 }
 
 /* The clock jumps while a key exists. Finally, the true time catches up with a clock that is ahead, because nodes
@@ -128,7 +139,7 @@ void cake__falsify_one_clock(cake__consistent_run_t *run)
             cake__host_jump_clock(node->host, error_ms);
         }
         if (write->outcome == CAKE__DEMAND_SUCCEEDED)
-            follow_key(run, write);
+            follow_key(run, write, 0);
     }
     if (llabs(error_ms) < (int64_t)CAKE__TIME_STEP_MS && !cake__has_failed(trial))
         restart_without_one_node(run, node);

@@ -110,8 +110,8 @@ static void restart_with_redis(fixture_t *fixture, int id)
     open_redis(&fixture->site, id);
 }
 
-/* The nodes 1 and 2 cannot know which of their clocks is wrong. Node 3 decides that question after its return. */
-static void open_lagging_site(fixture_t *fixture, int slow_id)
+/* The nodes 1 and 2 cannot know which of their clocks is wrong. */
+static void open_site_without_node_3(fixture_t *fixture, int slow_id)
 {
     open_led_site(&fixture->site);
     shift_clock(fixture, slow_id, -40000);
@@ -121,6 +121,12 @@ static void open_lagging_site(fixture_t *fixture, int slow_id)
     restart_with_redis(fixture, 2);
     wait_ms(&fixture->site.test, 10000);
     assert_reply(&fixture->site, 2, "SET lock a NX PX 30000\r\n", "+OK\r\n");
+}
+
+/* Node 3 reveals the wrong clock after its return. */
+static void open_lagging_site(fixture_t *fixture, int slow_id)
+{
+    open_site_without_node_3(fixture, slow_id);
     restart_with_redis(fixture, 3);
 }
 
@@ -146,6 +152,47 @@ static void the_return_of_a_voter_shortens_no_lease(void **state)
 {
     return_late(1);
     return_late(2);
+}
+
+/* Node 3 has never seen the lag. The first two nodes grant the lock before the last one returns. */
+static void a_restart_of_all_nodes_keeps_the_lag(void **state)
+{
+    for (int last = 1; last <= NODES; last++) {
+        fixture_t fixture = {0};
+        const int first = last % NODES + 1, second = first % NODES + 1;
+        open_site_without_node_3(&fixture, 1);
+        crash_node(&fixture.site.test, 1);
+        crash_node(&fixture.site.test, 2);
+        restart_with_redis(&fixture, first);
+        restart_with_redis(&fixture, second);
+        wait_ms(&fixture.site.test, 10000);
+        assert_reply(&fixture.site, first, "EXISTS lock\r\n", ":1\r\n");
+        restart_with_redis(&fixture, last);
+        wait_ms(&fixture.site.test, 2000);
+        for (int id = 1; id <= NODES; id++)
+            assert_in_range(error_of(&fixture, id) + 40000, 0, 200);
+        test_close(&fixture.site.test);
+    }
+}
+
+/* The operator has read the warning, has corrected the slow clock, and restarts all nodes. */
+static void a_corrected_clock_keeps_the_lag_until_its_end(void **state)
+{
+    fixture_t fixture = {0};
+    open_lagging_site(&fixture, 1);
+    wait_ms(&fixture.site.test, 2000);
+    shift_clock(&fixture, 1, 40000);
+    for (int64_t lag_ms = 40000; lag_ms >= 0; lag_ms -= 20000) {
+        for (int id = 1; id <= NODES; id++)
+            crash_node(&fixture.site.test, id);
+        cake__world_jump_clock(fixture.site.test.voting.cluster.world, lag_ms == 40000 ? 0 : 20000 * 128);
+        for (int id = 1; id <= NODES; id++)
+            restart_with_redis(&fixture, id);
+        wait_ms(&fixture.site.test, 5000);
+        assert_in_range(error_of(&fixture, 2) + lag_ms, 0, 150);
+    }
+    assert_int_equal(consistent_of(&fixture.site, 2)->groups->wal->written_lag_end_ms, 0);
+    test_close(&fixture.site.test);
 }
 
 static void a_late_heartbeat_keeps_the_lag(void **state)
@@ -470,6 +517,8 @@ int main(void)
         cmocka_unit_test(clocks_without_a_majority_change_no_time),
         cmocka_unit_test(a_node_that_lacks_a_voter_follows_the_other_timekeepers),
         cmocka_unit_test(the_return_of_a_voter_shortens_no_lease),
+        cmocka_unit_test(a_restart_of_all_nodes_keeps_the_lag),
+        cmocka_unit_test(a_corrected_clock_keeps_the_lag_until_its_end),
         cmocka_unit_test(a_late_heartbeat_keeps_the_lag),
         cmocka_unit_test(a_new_timekeeper_keeps_the_lag),
         cmocka_unit_test(an_old_configuration_changes_no_time),
