@@ -261,8 +261,7 @@ static void correct(cake_groups_t *groups, int64_t own_epoch_ms)
         follow_bounds(groups, bounds, doubt_ms);
     if (!time->is_timekeeper)
         return;
-    time->is_in_use =
-        time->is_in_use || replica->raft.leader != 0 || bound_timekeepers(groups, &(cake__epoch_range_t){0});
+    time->is_in_use = time->is_in_use || replica->raft.leader != 0;
     if (!time->is_in_use)
         return;
     if (doubt_ms > lag_of(time))

@@ -91,7 +91,10 @@ static void restart_all_but(cake__trial_t *trial, const cake__trial_node_t *late
 {
     cake__note(trial, "all nodes restart, and node %u returns late", late->id);
     CAKE__MEMBERS_FOR_EACH(node, trial)
-    cake__node_crash(node, CAKE__CRASH_RESET);
+    {
+        if (node->state == CAKE__IS_UP || node->state == CAKE__IS_LEAVING)
+            cake__node_crash(node, CAKE__CRASH_RESET);
+    }
     CAKE__MEMBERS_FOR_EACH(node, trial)
     {
         if (node != late)

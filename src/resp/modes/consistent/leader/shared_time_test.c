@@ -210,15 +210,18 @@ static void a_late_heartbeat_keeps_the_lag(void **state)
     test_close(&fixture.site.test);
 }
 
-/* Node 3 knows the time, but not its lag, like a node that has just received a replica or has measured more voters. */
+/* Node 3 knows the time, but no stored lag, as if a change of the voters had just raised the median. */
 static void a_new_timekeeper_keeps_the_lag(void **state)
 {
     fixture_t fixture = {0};
     open_lagging_site(&fixture, 1);
     wait_ms(&fixture.site.test, 2000);
-    cake__cluster_time_t *time = &consistent_of(&fixture.site, 3)->groups->peers->time;
-    time->voters = 0;
-    time->lag_until_ms = 0;
+    cake_groups_t *groups = consistent_of(&fixture.site, 3)->groups;
+    cake__cluster_time_t *time = &groups->peers->time;
+    time->voters = time->lag_until_ms = groups->wal->lag_end_ms = 0;
+    CAKE__GROUP_PEERS_FOR_EACH(peer, groups)
+    peer->clock.lag_end_ms = 0;
+    cake__cluster_time_correct(groups);
     wait_ms(&fixture.site.test, 2000);
     assert_in_range(error_of(&fixture, 2) + 40000, 10, 50);
     assert_true(time->is_timekeeper && time->has_reported_lag);
