@@ -93,10 +93,13 @@ void cake__group_heartbeat_encode(const cake__group_heartbeat_t *heartbeat, cake
     if (heartbeat->held_ns == 0)
         return;
     cake__put_u64(out, heartbeat->held_ns);
-    if (heartbeat->cluster_ms != 0 || heartbeat->lag_end_ms != 0)
+    const bool has_lag = heartbeat->lag.reached_ms != 0;
+    if (heartbeat->cluster_ms != 0 || has_lag)
         cake__put_u64(out, heartbeat->cluster_ms);
-    if (heartbeat->lag_end_ms != 0)
-        cake__put_u64(out, heartbeat->lag_end_ms);
+    if (has_lag) {
+        cake__put_u64(out, heartbeat->lag.reached_ms);
+        cake__put_u64(out, heartbeat->lag.end_ms);
+    }
 }
 
 bool cake__group_heartbeat_decode(cake_slice_t bytes, cake__group_heartbeat_t *out)
@@ -120,8 +123,10 @@ bool cake__group_heartbeat_decode(cake_slice_t bytes, cake__group_heartbeat_t *o
         out->held_ns = reader.err == 0 && cake__reader_left(&reader) >= sizeof(uint64_t) ? cake__get_u64(&reader) : 0;
         if (out->held_ns != 0 && cake__reader_left(&reader) >= sizeof(uint64_t))
             out->cluster_ms = cake__get_u64(&reader);
-        if (out->held_ns != 0 && cake__reader_left(&reader) >= sizeof(uint64_t))
-            out->lag_end_ms = cake__get_u64(&reader);
+        if (out->held_ns != 0 && cake__reader_left(&reader) >= 2 * sizeof(uint64_t)) {
+            out->lag.reached_ms = cake__get_u64(&reader);
+            out->lag.end_ms = cake__get_u64(&reader);
+        }
     }
     return reader.err == 0;
 }

@@ -109,6 +109,12 @@ enum {
     CAKE__GROUP_COPYING = 8,   /* The sender handles a huge value, so nodes may be silent for longer (group.h). */
 };
 
+/* This record lets a lagging cluster time resume after a restart (cluster_time.h). An unused member is 0. */
+typedef struct cake__time_lag {
+    uint64_t reached_ms; /* The cluster time has reached this value. */
+    uint64_t end_ms;     /* The cluster time catches up with the clocks before they show this time. */
+} cake__time_lag_t;
+
 typedef struct cake__group_heartbeat {
     uint16_t node_id;
     uint32_t process; /* This number distinguishes two processes that claim the same node ID. */
@@ -126,7 +132,7 @@ typedef struct cake__group_heartbeat {
     cake_slice_t disk_path; /* The path is empty while the disk has room for the largest entry. */
     uint64_t held_ns;    /* The echoed heartbeat has arrived this long before sent_ns. It is 0 up to version 0.4.0. */
     uint64_t cluster_ms; /* Only a timekeeper whose time is in use sends that time (cluster_time.h). Others send 0. */
-    uint64_t lag_end_ms; /* The sender has stored this end of that time's lag, or 0 if the time does not lag. */
+    cake__time_lag_t lag;
 } cake__group_heartbeat_t;
 
 typedef enum cake__group_request_kind {

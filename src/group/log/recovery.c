@@ -361,18 +361,24 @@ static int read_owners(const recovery_t *recovery)
     return err == CAKE_ENOMEM ? err : wal->owners.err;
 }
 
-/* A row that cannot be read counts as missing, because the other voters report the lag too. The first write erases
- * a damaged row. */
-static int read_lag(cake__wal_t *wal)
+/* A row that cannot be read counts as missing, because the other voters have copies. The first write erases it. */
+static int read_lag(cake_groups_t *groups)
 {
+    cake__wal_t *wal = groups->wal;
     const cake_slice_t name = cake__slice_str(CAKE__LAG_ROW);
     cake_doc_t *doc = NULL;
     const int err = wal->storage->ops->get(wal->storage, name, name, &doc);
     cake_slice_t value = cake_doc_value(doc);
-    if (err == 0 && cake__group_row_unseal(name, &value) && value.len == sizeof wal->lag_end_ms)
-        wal->written_lag_end_ms = wal->lag_end_ms = cake__load_le(value.data, value.len);
-    else if (err == 0 || err == CAKE_ECORRUPT)
-        wal->written_lag_end_ms = UINT64_MAX;
+    if (err == 0 && cake__group_row_unseal(name, &value)) {
+        cake__reader_t reader = cake__reader(value.data, value.len);
+        wal->lag.reached_ms = cake__get_u64(&reader);
+        wal->lag.end_ms = cake__get_u64(&reader);
+    } else if (err != CAKE_ENOTFOUND && err != CAKE_ENOMEM) {
+        cake__log(groups->node->log, CAKE_LOG_WARN,
+                  "cannot read the stored lag of the cluster time: %s; the node learns the lag from the other nodes",
+                  cake_strerror(err != 0 ? err : CAKE_ECORRUPT));
+        wal->is_lag_due = true;
+    }
     cake_doc_free(doc);
     return err == CAKE_ENOMEM ? err : 0;
 }
@@ -397,7 +403,7 @@ int cake__groups_recover(cake_groups_t *groups)
     if (err == 0)
         err = read_owners(&recovery);
     if (err == 0)
-        err = read_lag(groups->wal);
+        err = read_lag(groups);
     if (err == 0)
         check_identity(&recovery);
     CAKE__GROUPS_FOR_EACH(group, groups)

@@ -274,12 +274,13 @@ static bool needs_reserve(const cake__wal_t *wal)
 }
 
 /* The write points into the buffer. The value has the checksum of cake__group_row_seal. */
-static cake_write_t encode_lag(uint64_t end_ms, uint8_t buffer[16])
+static cake_write_t encode_lag(cake__time_lag_t lag, uint8_t buffer[24])
 {
     const cake_slice_t name = cake__slice_str(CAKE__LAG_ROW);
-    cake__store_le(buffer, end_ms, 8);
-    cake__store_le(buffer + 8, cake__group_checksum(cake__slice(buffer, 8), cake__group_checksum(name, 0)), 8);
-    return cake__group_row_write(CAKE__LAG_ROW, name, cake__slice(buffer, end_ms == 0 ? 0 : 16));
+    cake__store_le(buffer, lag.reached_ms, 8);
+    cake__store_le(buffer + 8, lag.end_ms, 8);
+    cake__store_le(buffer + 16, cake__group_checksum(cake__slice(buffer, 16), cake__group_checksum(name, 0)), 8);
+    return cake__group_row_write(CAKE__LAG_ROW, name, cake__slice(buffer, lag.end_ms == 0 ? 0 : 24));
 }
 
 /* This function runs on the lane. */
@@ -305,9 +306,9 @@ static void write_row(void *arg)
         writes[count++] = cake__group_row_write(CAKE__OWNERS_ROW, cake__slice_str(CAKE__OWNERS_ROW),
                                                 cake__slice(wal->owners.data, sealed_len));
     }
-    uint8_t lag_end[16];
+    uint8_t lag[24];
     if (wal->writes_lag)
-        writes[count++] = encode_lag(wal->written_lag_end_ms, lag_end);
+        writes[count++] = encode_lag(wal->written_lag, lag);
 
     uint8_t last_row[16];
     memcpy(last_row, key.data, 8);
@@ -446,9 +447,8 @@ void cake__wal_flush(cake_groups_t *groups)
         cake__buf_free(&wal->owners);
         wal->are_owners_due = true;
     }
-    wal->writes_lag = wal->lag_end_ms != wal->written_lag_end_ms;
     const bool is_needed =
-        wal->erase_count > 0 || wal->changes_metas || wal->deletions.len > 0 || wal->are_owners_due || wal->writes_lag;
+        wal->erase_count > 0 || wal->changes_metas || wal->deletions.len > 0 || wal->are_owners_due || wal->is_lag_due;
     if ((!is_needed && cake__list_is_empty(&wal->waiting)) || !cake__wal_reserve_row(groups))
         return;
     cake__buf_clear(&wal->row);
@@ -460,7 +460,9 @@ void cake__wal_flush(cake_groups_t *groups)
     wal->has_shards_meta = cake__groups_have_shards(groups);
     wal->writes_owners = wal->are_owners_due;
     wal->are_owners_due = false;
-    wal->written_lag_end_ms = wal->lag_end_ms;
+    wal->writes_lag = wal->is_lag_due;
+    wal->written_lag = wal->lag;
+    wal->is_lag_due = false;
     CAKE_LIST_FOR_EACH_SAFE(link, &wal->waiting)
     {
         if (wal->row.len >= ROW_BYTES || !add_group(wal, CAKE_CONTAINER_OF(link, cake_group_t, wal_link)))

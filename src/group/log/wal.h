@@ -67,10 +67,8 @@ typedef struct cake__wal {
     cake__buf_t owners;
     bool are_owners_due; /* The next write stores that row, or erases it if the buffer is empty. */
 
-    /* The row CAKE__LAG_ROW has the end of the cluster time's lag (cluster_time.h). The next turn stores a new
-     * value, or erases the row for a value of 0. */
-    uint64_t lag_end_ms;
-    uint64_t written_lag_end_ms; /* The current write, or else the latest one, leaves this value in the backend. */
+    cake__time_lag_t lag; /* The row CAKE__LAG_ROW has this value, and exists only while lag.end_ms is not 0. */
+    bool is_lag_due;      /* The next write stores or erases that row. */
 
     bool is_release_due; /* A tick has to compute pinned_row again, even if little is written. */
     bool is_refetching;  /* A lane is reading rows (log_cache.h). */
@@ -88,6 +86,7 @@ typedef struct cake__wal {
     bool changes_metas;   /* The row is such a first one, or the write adds or removes CAKE_SHARDS_META. */
     bool writes_owners;
     bool writes_lag;
+    cake__time_lag_t written_lag;
     uint64_t started_ns;
     uint64_t stall_ns; /* The write counts as stalled at this time. */
     int result;        /* The lane owns this member while it writes. */

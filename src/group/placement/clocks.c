@@ -70,9 +70,11 @@ void cake__clocks_stamp(const cake__group_peer_t *peer, cake__group_heartbeat_t 
     heartbeat->has_clock = true;
     heartbeat->sent_ns = cake__now_ns(groups->env);
     heartbeat->wall_ms = cake__wall_ms(groups->env);
-    heartbeat->cluster_ms =
-        groups->peers->time.is_timekeeper && groups->peers->time.is_in_use ? cake__cluster_time_ms(groups) : 0;
-    heartbeat->lag_end_ms = groups->wal->lag_end_ms;
+    heartbeat->lag = groups->wal->lag;
+    if (groups->peers->time.is_timekeeper && groups->peers->time.is_in_use)
+        heartbeat->cluster_ms = cake__cluster_time_ms(groups);
+    else if (groups->peers->time.is_timekeeper) /* The voters must agree on the time before they elect a leader. */
+        heartbeat->lag.reached_ms = cake__cluster_time_ms(groups);
     heartbeat->echo_ns = peer->clock.echo_ns;
     heartbeat->held_ns = heartbeat->sent_ns - cake__min_u64(peer->clock.arrived_ns, heartbeat->sent_ns) + 1;
 }
@@ -130,7 +132,7 @@ void cake__clocks_on_heartbeat(cake__group_peer_t *peer, const cake__group_heart
     note_epoch(peer, bound_epoch(heartbeat->wall_ms, heartbeat->echo_ns + held_ns, groups->now_ns));
     clock->is_timekeeper = clock->has_new_time = heartbeat->cluster_ms != 0;
     clock->cluster_epoch = bound_epoch(heartbeat->cluster_ms, heartbeat->echo_ns + held_ns, groups->now_ns);
-    clock->lag_end_ms = heartbeat->lag_end_ms;
+    clock->lag = heartbeat->lag;
     cake__cluster_time_correct(groups);
 }
 

@@ -36,7 +36,7 @@ typedef struct cake__peer_clock {
     bool is_timekeeper; /* The latest heartbeat has carried the cluster time (cluster_time.h). */
     bool has_new_time;  /* This node has yet to catch up with that time. */
     cake__epoch_range_t cluster_epoch;
-    uint64_t lag_end_ms; /* The peer has stored this end of that time's lag. */
+    cake__time_lag_t lag;
     uint64_t echo_ns;    /* This was the peer's monotonic clock in its latest heartbeat. */
     uint64_t arrived_ns; /* That heartbeat has arrived at this time. */
     uint64_t trip_ns;    /* This is the shortest round trip of the current and the previous period, or 0 if unknown. */

@@ -8,7 +8,7 @@
 #define BIAS            (INT64_C(1) << 62) /* Adding this number to an epoch makes it positive. */
 #define SLEW_RATIO      128 /* A lag of one millisecond lasts for this many, so no TTL is shortened by 1% or more. */
 #define REPORTED_LAG_MS 1000
-#define LAG_END_STEP_MS 1000 /* The stored end of a lag may be off by this much, which changes the lag by 8 ms. */
+#define LAG_STORE_MS    1000 /* A lag is stored this often. A lag that ends sooner is not stored at all. */
 #define LINK_MAX_MS     250  /* A longer round trip is assumed to come from queued messages, not from the network. */
 
 /* Returns false if the clock of the member is unknown. */
@@ -131,6 +131,12 @@ static void allow_lag(cake__cluster_time_t *time, int64_t lag_ms)
     time->lag_until_ms = time->read_ms + (uint64_t)lag_ms * SLEW_RATIO;
 }
 
+static void allow_more_lag(cake__cluster_time_t *time, int64_t lag_ms)
+{
+    if (lag_ms > lag_of(time))
+        allow_lag(time, lag_ms);
+}
+
 static uint64_t hash_voters(const cake__raft_config_t *config)
 {
     uint64_t hash = cake__mix64(cake__mix64(config->old_voters) + config->new_voters);
@@ -139,69 +145,81 @@ static uint64_t hash_voters(const cake__raft_config_t *config)
     return hash;
 }
 
-/* Returns the largest lag that a voter has stored. No lag exceeds the distance of two clocks that form a majority, so
- * a larger value means that the clocks have been set back since then. */
-static int64_t find_stored_lag(const cake__group_replica_t *replica, int64_t median_ms)
+/* Merges the records of all nodes. A peer's time has advanced since the arrival of its heartbeat. */
+static cake__time_lag_t merge_lags(const cake_groups_t *groups)
 {
-    const cake_groups_t *groups = replica->group->groups;
-    const cake__raft_config_t *config = &replica->raft.config;
-    const uint64_t now_ms = (uint64_t)median_ms + groups->peers->time.read_ms;
-    uint64_t end_ms = groups->wal->lag_end_ms;
-    for (unsigned i = 0; i < config->count; i++) {
-        const cake__group_peer_t *peer = cake__replica_peer(replica, config->members[i].id);
-        if (peer != NULL && cake__raft_config_is_voter(config, config->members[i].id))
-            end_ms = cake__max_u64(end_ms, peer->clock.lag_end_ms);
+    cake__time_lag_t lag = groups->wal->lag;
+    CAKE__GROUP_PEERS_FOR_EACH(peer, groups)
+    {
+        const uint64_t age_ms = groups->peers->time.read_ms - peer->clock.arrived_ns / CAKE_NS_PER_MS;
+        if (peer->clock.lag.reached_ms != 0)
+            lag.reached_ms = cake__max_u64(lag.reached_ms, peer->clock.lag.reached_ms + age_ms);
+        lag.end_ms = cake__max_u64(lag.end_ms, peer->clock.lag.end_ms);
     }
-    const uint64_t lag_ms = (end_ms - cake__min_u64(end_ms, now_ms)) / SLEW_RATIO;
-    return lag_ms <= groups->node->clock.max_drift_ms + CAKE__TIME_STEP_MS ? (int64_t)lag_ms : 0;
+    return lag;
 }
 
-/* The cluster time has caught up at the end of its lag, so that end is also a time of the median. */
-static void store_lag(cake_groups_t *groups)
+/* The stored lag includes the doubt, because the unknown clocks may be the ones that are up after a restart. */
+static void store_lag(cake_groups_t *groups, cake__epoch_range_t bounds)
 {
     const cake__cluster_time_t *time = &groups->peers->time;
-    const bool is_lagging = time->lag_until_ms > time->read_ms + LAG_END_STEP_MS;
-    const uint64_t end_ms = is_lagging ? time->lag_until_ms + (uint64_t)(time->epoch_ms + lag_of(time)) : 0;
-    const uint64_t stored_ms = groups->wal->lag_end_ms;
-    if (cake__max_u64(end_ms, stored_ms) - cake__min_u64(end_ms, stored_ms) > LAG_END_STEP_MS)
-        groups->wal->lag_end_ms = end_ms;
+    const int64_t widest_gap_ms = bounds.latest_ms - time->epoch_ms, permitted_ms = lag_of(time) + time->doubt_ms;
+    const int64_t lag_ms = permitted_ms < widest_gap_ms ? permitted_ms : widest_gap_ms;
+    const uint64_t now_ms = (uint64_t)time->epoch_ms + time->read_ms;
+    cake__time_lag_t lag = {0}, *stored = &groups->wal->lag;
+    if (lag_ms > LAG_STORE_MS / SLEW_RATIO)
+        lag = (cake__time_lag_t){now_ms, now_ms + (uint64_t)lag_ms * (SLEW_RATIO + 1)};
+    const bool is_old = lag.reached_ms < stored->reached_ms || lag.reached_ms - stored->reached_ms >= LAG_STORE_MS;
+    if (!is_old && lag.end_ms <= stored->end_ms + LAG_STORE_MS)
+        return;
+    *stored = lag;
+    groups->wal->is_lag_due = true;
 }
 
 /* This function runs when the node becomes a timekeeper, or when the Raft configuration changes. The median may then be
  * ahead of the cluster time although no clock has jumped. A step forward would expire keys early, so the function lets
- * the time lag by that difference. If the node knows no time yet, only the stored lag shows the difference. */
-static void adopt_lag(const cake__group_replica_t *replica, cake__epoch_range_t bounds, int64_t doubt_ms)
+ * the time lag by that difference. After a restart of all nodes, only the stored lags show the difference. */
+static void adopt_lag(cake_groups_t *groups, cake__epoch_range_t bounds)
 {
-    cake_groups_t *groups = replica->group->groups;
     cake__cluster_time_t *time = &groups->peers->time;
+    const int64_t end_epoch_ms = cake__epoch_of(merge_lags(groups).end_ms, time->read_ms * CAKE_NS_PER_MS);
+    allow_more_lag(time, (end_epoch_ms - bounds.earliest_ms) / SLEW_RATIO);
     cake__epoch_range_t used = {time->epoch_ms, time->epoch_ms};
-    const int64_t stored_lag_ms = find_stored_lag(replica, bounds.earliest_ms + doubt_ms);
-    if (stored_lag_ms > lag_of(time))
-        allow_lag(time, stored_lag_ms);
     if ((!time->is_in_use && !bound_timekeepers(groups, &used)) || used.latest_ms >= bounds.earliest_ms ||
-        bounds.earliest_ms - used.latest_ms > (int64_t)groups->node->clock.max_drift_ms)
+        bounds.earliest_ms - used.latest_ms > (int64_t)groups->node->clock.max_drift_ms + lag_of(time))
         return;
-    if (bounds.earliest_ms - used.earliest_ms > lag_of(time))
-        allow_lag(time, bounds.earliest_ms - used.earliest_ms);
+    allow_more_lag(time, bounds.earliest_ms - used.earliest_ms);
 }
 
-/* A stored lag counts from the highest possible median. Otherwise, each restart without a voter would add to it. */
-static void start_time(cake_groups_t *groups, cake__epoch_range_t bounds, int64_t doubt_ms)
+static void start_time(cake_groups_t *groups, cake__epoch_range_t bounds)
 {
     cake__cluster_time_t *time = &groups->peers->time;
     time->is_known = true;
     time->epoch_ms = bounds.earliest_ms - lag_of(time);
-    if (!bound_timekeepers(groups, &(cake__epoch_range_t){0}))
-        time->epoch_ms += doubt_ms < lag_of(time) ? doubt_ms : lag_of(time);
     time->latest_ms = 0;
     catch_up(groups, bounds.latest_ms + CAKE__TIME_STEP_MS); /* The other nodes may still be slowing down. */
 }
 
-/* A gap that far exceeds the permitted lag means that most clocks have jumped, so the time follows them. A late
- * heartbeat lowers the lower bound, so only the upper bound can prove that the lag has shrunk. */
+/* A stored lag is only an upper bound, so it could set the time back. No node may use its time yet. */
+static void resume_time(cake_groups_t *groups, cake__epoch_range_t bounds)
+{
+    cake__cluster_time_t *time = &groups->peers->time;
+    const int64_t reached_ms =
+        cake__epoch_of(merge_lags(groups).reached_ms, time->read_ms * CAKE_NS_PER_MS) - ROUNDING_MS;
+    const int64_t epoch_ms = reached_ms < bounds.latest_ms ? reached_ms : bounds.latest_ms;
+    if (epoch_ms > time->epoch_ms)
+        time->epoch_ms = epoch_ms;
+}
+
+/* One clock can raise the lower bound by the doubt, so that part of a rise becomes a lag. A gap that far exceeds the
+ * permitted lag means that most clocks have jumped, so the time follows them. A late heartbeat lowers the lower bound,
+ * so only the upper bound can prove that the lag has shrunk. */
 static void follow_lower_bound(cake__cluster_time_t *time, cake__epoch_range_t bounds)
 {
     const int64_t gap_ms = bounds.earliest_ms - time->epoch_ms, widest_gap_ms = bounds.latest_ms - time->epoch_ms;
+    const int64_t rise_ms = gap_ms - lag_of(time);
+    if (rise_ms > 2 * ROUNDING_MS)
+        allow_more_lag(time, lag_of(time) + (rise_ms < time->doubt_ms ? rise_ms : time->doubt_ms));
     if (gap_ms > lag_of(time) + CAKE__TIME_STEP_MS || widest_gap_ms <= 0)
         time->lag_until_ms = 0;
     else if (widest_gap_ms < lag_of(time))
@@ -221,11 +239,11 @@ static void report_lag(cake_groups_t *groups, int64_t gap_ms)
     time->has_reported_lag = lag_of(time) > 0 && (time->has_reported_lag || gap_ms > REPORTED_LAG_MS);
 }
 
-static void follow_bounds(cake_groups_t *groups, cake__epoch_range_t bounds, int64_t doubt_ms)
+static void follow_bounds(cake_groups_t *groups, cake__epoch_range_t bounds)
 {
     cake__cluster_time_t *time = &groups->peers->time;
     if (!time->is_known) {
-        start_time(groups, bounds, doubt_ms);
+        start_time(groups, bounds);
     } else if (time->epoch_ms > bounds.latest_ms + CAKE__TIME_STEP_MS) {
         cake__log(groups->node->log, CAKE_LOG_WARN,
                   "the time of the consistent databases has stepped back by %.0f seconds, because most clocks of the "
@@ -234,6 +252,8 @@ static void follow_bounds(cake_groups_t *groups, cake__epoch_range_t bounds, int
         time->epoch_ms = bounds.latest_ms;
         time->latest_ms = 0;
     }
+    if (time->is_timekeeper && !time->is_in_use && !bound_timekeepers(groups, &(cake__epoch_range_t){0}))
+        resume_time(groups, bounds);
     follow_lower_bound(time, bounds);
     report_lag(groups, bounds.earliest_ms - time->epoch_ms);
     if (time->is_timekeeper)
@@ -253,20 +273,17 @@ static void correct(cake_groups_t *groups, int64_t own_epoch_ms)
     time->own_epoch_ms = own_epoch_ms;
     time->is_timekeeper = replica != NULL && bound_median(replica, &bounds);
     const uint64_t voters = time->is_timekeeper ? hash_voters(&replica->raft.config) : 0;
-    const int64_t doubt_ms = time->is_timekeeper ? measure_doubt(replica, bounds.earliest_ms) : 0;
     if (time->is_timekeeper && voters != time->voters)
-        adopt_lag(replica, bounds, doubt_ms);
+        adopt_lag(groups, bounds);
     time->voters = voters;
     if (time->is_timekeeper || bound_timekeepers(groups, &bounds))
-        follow_bounds(groups, bounds, doubt_ms);
-    if (!time->is_timekeeper)
+        follow_bounds(groups, bounds);
+    time->doubt_ms = 0;
+    if (!time->is_timekeeper || (!time->is_in_use && replica->raft.leader == 0))
         return;
-    time->is_in_use = time->is_in_use || replica->raft.leader != 0;
-    if (!time->is_in_use)
-        return;
-    if (doubt_ms > lag_of(time))
-        allow_lag(time, doubt_ms);
-    store_lag(groups);
+    time->is_in_use = true;
+    time->doubt_ms = measure_doubt(replica, bounds.earliest_ms);
+    store_lag(groups, bounds);
 }
 
 static uint64_t read_time(cake_groups_t *groups, bool corrects)

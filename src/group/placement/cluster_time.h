@@ -13,8 +13,9 @@
  * knows which clock is right, so the time starts at 60. The third voter then returns, and shows 100. A step forward
  * would end the leases that were granted meanwhile, so the time *lags* behind the median, and catches up slowly.
  *
- * Each timekeeper stores when its lag ends, and sends that end in its heartbeats. After a restart, every majority of
- * the voters includes such a node, so the time continues to lag. */
+ * While the time may lag, each timekeeper stores the time and the end of the lag every second, and sends that record in
+ * its heartbeats. After a restart, every majority of the voters has such a record. The time then resumes with that lag,
+ * but not before the stored time. */
 #ifndef CAKE_GROUP_PLACEMENT_CLUSTER_TIME_H
 #define CAKE_GROUP_PLACEMENT_CLUSTER_TIME_H
 
@@ -36,6 +37,7 @@ typedef struct cake__cluster_time {
     int64_t epoch_ms;
     int64_t goal_ms;       /* A higher epoch falls to this one. */
     int64_t own_epoch_ms;  /* The goal is based on this epoch of the local clock. */
+    int64_t doubt_ms;      /* At the last correction, the unknown clocks could raise the median by this much. */
     uint64_t lag_until_ms; /* The time may lag until the monotonic clock has this value. */
     uint64_t read_ms;      /* The time has last been read at this time of the monotonic clock. */
     uint64_t latest_ms;    /* That reading has had this result. */

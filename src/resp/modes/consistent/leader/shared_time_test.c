@@ -111,10 +111,10 @@ static void restart_with_redis(fixture_t *fixture, int id)
 }
 
 /* The nodes 1 and 2 cannot know which of their clocks is wrong. */
-static void open_site_without_node_3(fixture_t *fixture, int slow_id)
+static void open_site_without_node_3(fixture_t *fixture, int wrong_id, int64_t error_ms)
 {
     open_led_site(&fixture->site);
-    shift_clock(fixture, slow_id, -40000);
+    shift_clock(fixture, wrong_id, error_ms);
     for (int id = 1; id <= NODES; id++)
         crash_node(&fixture->site.test, id);
     restart_with_redis(fixture, 1);
@@ -126,7 +126,7 @@ static void open_site_without_node_3(fixture_t *fixture, int slow_id)
 /* Node 3 reveals the wrong clock after its return. */
 static void open_lagging_site(fixture_t *fixture, int slow_id)
 {
-    open_site_without_node_3(fixture, slow_id);
+    open_site_without_node_3(fixture, slow_id, -40000);
     restart_with_redis(fixture, 3);
 }
 
@@ -154,29 +154,62 @@ static void the_return_of_a_voter_shortens_no_lease(void **state)
     return_late(2);
 }
 
-/* Node 3 has never seen the lag. The first two nodes grant the lock before the last one returns. */
-static void a_restart_of_all_nodes_keeps_the_lag(void **state)
+/* Restarts all nodes but one, which may be 0, and changes the clock of node 1 meanwhile. The time must neither skip
+ * anything, nor lose more than the second after its last record. */
+static void restart_and_check_time(fixture_t *fixture, int *missing_id, int next_missing_id, int64_t shift_ms)
 {
-    for (int last = 1; last <= NODES; last++) {
+    const int64_t before_ms = error_of(fixture, *missing_id == 2 ? 3 : 2);
+    for (int id = 1; id <= NODES; id++) {
+        if (id != *missing_id)
+            crash_node(&fixture->site.test, id);
+    }
+    shift_clock(fixture, 1, shift_ms);
+    *missing_id = next_missing_id;
+    for (int id = 1; id <= NODES; id++) {
+        if (id != *missing_id)
+            restart_with_redis(fixture, id);
+    }
+    wait_ms(&fixture->site.test, 5000);
+    for (int id = 1; id <= NODES; id++) {
+        if (id != *missing_id)
+            assert_in_range(error_of(fixture, id) - before_ms + 2000, 0, 2100);
+    }
+}
+
+/* Node 1 has a slow or a fast clock, which stays or changes at the second restart. Each restart may lack any node. */
+static void no_sequence_of_restarts_steps_the_time(void **state)
+{
+    for (int sequence = 0; sequence < 2 * 3 * (NODES + 1) * (NODES + 1); sequence++) {
+        const int64_t error_ms = sequence % 2 == 0 ? -25000 : 25000, shift_ms = -error_ms * (sequence / 2 % 3);
         fixture_t fixture = {0};
-        const int first = last % NODES + 1, second = first % NODES + 1;
-        open_site_without_node_3(&fixture, 1);
-        crash_node(&fixture.site.test, 1);
-        crash_node(&fixture.site.test, 2);
-        restart_with_redis(&fixture, first);
-        restart_with_redis(&fixture, second);
-        wait_ms(&fixture.site.test, 10000);
-        assert_reply(&fixture.site, first, "EXISTS lock\r\n", ":1\r\n");
-        restart_with_redis(&fixture, last);
-        wait_ms(&fixture.site.test, 2000);
-        for (int id = 1; id <= NODES; id++)
-            assert_in_range(error_of(&fixture, id) + 40000, 0, 200);
+        int missing_id = 3;
+        open_site_without_node_3(&fixture, 1, error_ms);
+        restart_and_check_time(&fixture, &missing_id, sequence / 6 % (NODES + 1), shift_ms);
+        restart_and_check_time(&fixture, &missing_id, sequence / 6 / (NODES + 1), 0);
         test_close(&fixture.site.test);
     }
 }
 
+/* The time resumes behind both clocks, and then the slower one is corrected. */
+static void a_corrected_clock_adds_to_the_lag(void **state)
+{
+    fixture_t fixture = {0};
+    open_site_without_node_3(&fixture, 1, -40000);
+    crash_node(&fixture.site.test, 1);
+    crash_node(&fixture.site.test, 2);
+    wait_ms(&fixture.site.test, 50000);
+    restart_with_redis(&fixture, 1);
+    restart_with_redis(&fixture, 2);
+    wait_ms(&fixture.site.test, 5000);
+    const int64_t before_ms = error_of(&fixture, 2);
+    shift_clock(&fixture, 1, 40000);
+    wait_ms(&fixture.site.test, 5000);
+    assert_in_range(error_of(&fixture, 2) - before_ms, 20, 50);
+    test_close(&fixture.site.test);
+}
+
 /* The operator has read the warning, has corrected the slow clock, and restarts all nodes. */
-static void a_corrected_clock_keeps_the_lag_until_its_end(void **state)
+static void a_lag_shrinks_while_all_nodes_are_down(void **state)
 {
     fixture_t fixture = {0};
     open_lagging_site(&fixture, 1);
@@ -191,7 +224,7 @@ static void a_corrected_clock_keeps_the_lag_until_its_end(void **state)
         wait_ms(&fixture.site.test, 5000);
         assert_in_range(error_of(&fixture, 2) + lag_ms, 0, 150);
     }
-    assert_int_equal(consistent_of(&fixture.site, 2)->groups->wal->written_lag_end_ms, 0);
+    assert_int_equal(consistent_of(&fixture.site, 2)->groups->wal->lag.end_ms, 0);
     test_close(&fixture.site.test);
 }
 
@@ -218,9 +251,9 @@ static void a_new_timekeeper_keeps_the_lag(void **state)
     wait_ms(&fixture.site.test, 2000);
     cake_groups_t *groups = consistent_of(&fixture.site, 3)->groups;
     cake__cluster_time_t *time = &groups->peers->time;
-    time->voters = time->lag_until_ms = groups->wal->lag_end_ms = 0;
+    time->voters = time->lag_until_ms = groups->wal->lag.end_ms = 0;
     CAKE__GROUP_PEERS_FOR_EACH(peer, groups)
-    peer->clock.lag_end_ms = 0;
+    peer->clock.lag.end_ms = 0;
     cake__cluster_time_correct(groups);
     wait_ms(&fixture.site.test, 2000);
     assert_in_range(error_of(&fixture, 2) + 40000, 10, 50);
@@ -520,8 +553,9 @@ int main(void)
         cmocka_unit_test(clocks_without_a_majority_change_no_time),
         cmocka_unit_test(a_node_that_lacks_a_voter_follows_the_other_timekeepers),
         cmocka_unit_test(the_return_of_a_voter_shortens_no_lease),
-        cmocka_unit_test(a_restart_of_all_nodes_keeps_the_lag),
-        cmocka_unit_test(a_corrected_clock_keeps_the_lag_until_its_end),
+        cmocka_unit_test(no_sequence_of_restarts_steps_the_time),
+        cmocka_unit_test(a_corrected_clock_adds_to_the_lag),
+        cmocka_unit_test(a_lag_shrinks_while_all_nodes_are_down),
         cmocka_unit_test(a_late_heartbeat_keeps_the_lag),
         cmocka_unit_test(a_new_timekeeper_keeps_the_lag),
         cmocka_unit_test(an_old_configuration_changes_no_time),
