@@ -196,6 +196,13 @@ static void check_port_clock(cake__assessment_t *assessment)
         cake__assessment_deny(assessment, CAKE__NOT_SERVING, CAKE_EDRIFT,
                               "The replicas of the consistent Redis databases disagree on the time. Synchronize the "
                               "clocks with NTP.");
+    const uint64_t lag_ms = groups == NULL ? 0 : cake__cluster_time_lag_ms(groups);
+    if (lag_ms > 0)
+        cake__assessment_report(
+            assessment, (cake__problem_t){"cluster_time_lags", CAKE_SEVERITY_ADVICE},
+            "The cluster time is up to %u s behind the clocks, so absolute expiry times come late.\n"
+            "Synchronize the clocks with NTP. The time catches up automatically.",
+            (unsigned)((lag_ms + 999) / 1000));
 }
 
 /* A conversion denies no signal. All nodes would become unready together, which would stop the other databases, the

@@ -200,7 +200,8 @@ static void start_time(cake_groups_t *groups, cake__epoch_range_t bounds)
     catch_up(groups, bounds.latest_ms + CAKE__TIME_STEP_MS); /* The other nodes may still be slowing down. */
 }
 
-/* A stored lag is only an upper bound, so it could set the time back. No node may use its time yet. */
+/* A stored lag is only an upper bound, so it could set the time back. This function raises the time to the highest
+ * value that a node has reached. Such a step is safe only before any node uses the time. */
 static void resume_time(cake_groups_t *groups, cake__epoch_range_t bounds)
 {
     cake__cluster_time_t *time = &groups->peers->time;
@@ -233,8 +234,8 @@ static void report_lag(cake_groups_t *groups, int64_t gap_ms)
     cake__cluster_time_t *time = &groups->peers->time;
     if (gap_ms > REPORTED_LAG_MS && !time->has_reported_lag)
         cake__log(groups->node->log, CAKE_LOG_WARN,
-                  "the time of the consistent databases is %.0f seconds behind, because it has started with a wrong "
-                  "clock; it catches up within %.0f minutes, so that no key expires early",
+                  "the time of the consistent databases is %.0f seconds behind, because the clocks have disagreed "
+                  "during a restart; it catches up within %.0f minutes, so that no key expires early",
                   (double)gap_ms / 1000, (double)gap_ms * SLEW_RATIO / 60000);
     time->has_reported_lag = lag_of(time) > 0 && (time->has_reported_lag || gap_ms > REPORTED_LAG_MS);
 }
@@ -314,6 +315,11 @@ uint64_t cake__cluster_time_ms(cake_groups_t *groups)
 bool cake__cluster_time_is_known(const cake_groups_t *groups)
 {
     return groups->peers->time.is_known;
+}
+
+uint64_t cake__cluster_time_lag_ms(const cake_groups_t *groups)
+{
+    return groups->peers->time.has_reported_lag ? (uint64_t)lag_of(&groups->peers->time) : 0;
 }
 
 void cake__cluster_time_correct(cake_groups_t *groups)

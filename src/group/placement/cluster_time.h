@@ -46,6 +46,8 @@ typedef struct cake__cluster_time {
 /* Returns the cluster time. All functions run on the event loop thread. */
 uint64_t cake__cluster_time_ms(cake_groups_t *groups);
 bool cake__cluster_time_is_known(const cake_groups_t *groups);
+/* Returns how far the time may be behind the clocks, or 0 if the lag has been too small for the log. */
+uint64_t cake__cluster_time_lag_ms(const cake_groups_t *groups);
 /* Corrects the time by the current estimates of the clocks. */
 void cake__cluster_time_correct(cake_groups_t *groups);
 

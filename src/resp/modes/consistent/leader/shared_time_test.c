@@ -140,10 +140,12 @@ static void return_late(int slow_id)
         assert_in_range(error_of(&fixture, id) + 40000, 200, 400);
     wait_ms(&fixture.site.test, 1100);
     assert_reply(&fixture.site, 3, "EXISTS lock\r\n", ":0\r\n");
+    assert_finding(&fixture.site.test, 2, "cluster_time_lags", "up to 40 s behind");
 
     cake__world_jump_clock(fixture.site.test.voting.cluster.world, 3600000);
     wait_ms(&fixture.site.test, 1000);
     assert_true(llabs(error_of(&fixture, 2)) <= 5);
+    assert_finding(&fixture.site.test, 2, "cluster_time_lags", NULL);
     test_close(&fixture.site.test);
 }
 
