@@ -160,6 +160,23 @@ static void a_ping_that_misses_a_shard_flushes_the_cache(void **state)
     close_split(&split);
 }
 
+/* Database 1 is unsharded, so its keys are in the home group, which the far side cannot reach. */
+static void a_pipelined_ping_of_an_unsharded_database_flushes_the_cache(void **state)
+{
+    split_t split = {.site.has_second_db = true};
+    open_shards(&split);
+    client_t *cache = connect_to(&split, split.far);
+    assert_contains(cache, "HELLO 3", "proto");
+    assert_answer(cache, "SELECT 1", OK);
+    assert_answer(cache, "CLIENT TRACKING ON", OK);
+    assert_answer(cache, "GET price", "_\r\n");
+    cut_sides(&split, true);
+    wait_ms(&split.site.test, 4000);
+    say(cache, "*2\r\n$4\r\nECHO\r\n$1\r\na\r\n*1\r\n$4\r\nPING\r\n");
+    assert_heard(cache, "$1\r\na\r\n" FLUSHED "+PONG\r\n");
+    close_split(&split);
+}
+
 static uint64_t count_exclusive_runs(split_t *split)
 {
     uint64_t runs = 0;
@@ -378,6 +395,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(an_empty_home_group_takes_no_shard_out_of_service),
         cmocka_unit_test(a_ping_that_misses_a_shard_flushes_the_cache),
+        cmocka_unit_test(a_pipelined_ping_of_an_unsharded_database_flushes_the_cache),
         cmocka_unit_test(only_an_exclusive_run_that_needs_a_missing_shard_waits),
         cmocka_unit_test(a_dispute_about_the_time_in_the_home_group_leaves_a_node_serving),
         cmocka_unit_test(a_node_that_restarts_without_the_home_group_becomes_ready),
