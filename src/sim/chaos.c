@@ -2,6 +2,7 @@
  * Each kind is a chain of events: one fault, then after a drawn time the next one. */
 #include "sim/chaos.h"
 
+#include "register/view.h"
 #include "sim/workloads/groups.h"
 #include "sim/workloads/registers.h"
 #include "sim/workloads/store_shards.h"
@@ -286,7 +287,8 @@ static void lose_log_tail(cake__trial_t *trial)
 }
 
 /* happening.starts is the number of configurations that had been seen when the registers were lost. Node 1 is left out,
- * because it may have to rescue the registers after the faults, and two rescues by one node would share their epoch. */
+ * because it may have to rescue the registers after the faults, and two rescues by one node would share their epoch.
+ * The node must have noticed the loss of every acceptor. Otherwise it would keep a lost one, and need a new rescue. */
 static void on_registers_missed(void *arg)
 {
     const happening_t happening = take(arg);
@@ -297,7 +299,7 @@ static void on_registers_missed(void *arg)
     if (!trial->is_chaotic)
         return;
     if (node == NULL || node->id == 1 || node->is_paused || cake__configuration(node->registers)->set != lost.set ||
-        cake__configuration(node->registers)->epoch != lost.epoch) {
+        cake__configuration(node->registers)->epoch != lost.epoch || cake__voters_alive(node->registers) != 0) {
         later(trial, 500, on_registers_missed, happening);
         return;
     }
