@@ -109,9 +109,10 @@ enum {
     CAKE__GROUP_COPYING = 8,   /* The sender handles a huge value, so nodes may be silent for longer (group.h). */
 };
 
-/* This record lets a lagging cluster time resume after a restart (cluster_time.h). An unused member is 0. */
+/* The cluster time expires keys, and can be behind the wall clocks (cluster_time.h). Voters store and exchange this
+ * record, so that a restart does not make that time jump forward. end_ms is 0 if the time is not behind. */
 typedef struct cake__time_lag {
-    uint64_t reached_ms; /* The cluster time has reached this value. */
+    uint64_t reached_ms; /* The cluster time is at least this Unix time, or is unknown if this is 0. */
     uint64_t end_ms;     /* The cluster time catches up with the clocks before they show this time. */
 } cake__time_lag_t;
 

@@ -273,7 +273,8 @@ static bool needs_reserve(const cake__wal_t *wal)
     return wal->failure == CAKE_ENOSPC && wal->erase_count == 0;
 }
 
-/* The write points into the buffer. The value has the checksum of cake__group_row_seal. */
+/* Returns the operation that stores or erases the lag record. The buffer holds the value, and must outlive the write.
+ * The value ends with the checksum that cake__group_row_unseal verifies. */
 static cake_write_t encode_lag(cake__time_lag_t lag, uint8_t buffer[24])
 {
     const cake_slice_t name = cake__slice_str(CAKE__LAG_ROW);

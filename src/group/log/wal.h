@@ -67,8 +67,8 @@ typedef struct cake__wal {
     cake__buf_t owners;
     bool are_owners_due; /* The next write stores that row, or erases it if the buffer is empty. */
 
-    cake__time_lag_t lag; /* The row CAKE__LAG_ROW has this value, and exists only while lag.end_ms is not 0. */
-    bool is_lag_due;      /* The next write stores or erases that row. */
+    cake__time_lag_t lag; /* The storage backend keeps this record in the row CAKE__LAG_ROW. */
+    bool is_lag_due;      /* The next write stores that row, or erases it if lag.end_ms is 0. */
 
     bool is_release_due; /* A tick has to compute pinned_row again, even if little is written. */
     bool is_refetching;  /* A lane is reading rows (log_cache.h). */

@@ -145,7 +145,7 @@ static uint64_t hash_voters(const cake__raft_config_t *config)
     return hash;
 }
 
-/* Merges the records of all nodes. A peer's time has advanced since the arrival of its heartbeat. */
+/* Returns the maximum of the lag records of all nodes. The age of each heartbeat is added to the time in it. */
 static cake__time_lag_t merge_lags(const cake_groups_t *groups)
 {
     cake__time_lag_t lag = groups->wal->lag;

@@ -13,9 +13,11 @@
  * knows which clock is right, so the time starts at 60. The third voter then returns, and shows 100. A step forward
  * would end the leases that were granted meanwhile, so the time *lags* behind the median, and catches up slowly.
  *
- * While the time may lag, each timekeeper stores the time and the end of the lag every second, and sends that record in
- * its heartbeats. After a restart, every majority of the voters has such a record. The time then resumes with that lag,
- * but not before the stored time. */
+ * Before the third voter returns, the median may be 40 higher than the time. That amount is the *doubt*.
+ *
+ * While a lag or a doubt exists, each timekeeper stores a *lag record* every second, and sends it in its heartbeats.
+ * The record has the current time, and the moment at which the time will have caught up. After a restart of all nodes,
+ * the time resumes with the largest recorded lag, but not before the latest recorded time. */
 #ifndef CAKE_GROUP_PLACEMENT_CLUSTER_TIME_H
 #define CAKE_GROUP_PLACEMENT_CLUSTER_TIME_H
 
@@ -31,13 +33,13 @@
 typedef struct cake__cluster_time {
     bool is_known; /* Until this member becomes true, the time is that of the local clock. */
     bool is_timekeeper;
-    bool is_in_use; /* The home group has had a leader. Before that, the time neither lags nor appears in heartbeats. */
+    bool is_in_use; /* The home group has had a leader since this node started, so TTLs may rely on the time. */
     bool has_reported_lag;
     uint64_t voters; /* This hash detects changes of the Raft configuration. It is 0 except on a timekeeper. */
     int64_t epoch_ms;
     int64_t goal_ms;       /* A higher epoch falls to this one. */
     int64_t own_epoch_ms;  /* The goal is based on this epoch of the local clock. */
-    int64_t doubt_ms;      /* At the last correction, the unknown clocks could raise the median by this much. */
+    int64_t doubt_ms;      /* The clocks of unmeasured voters could raise the median by this much. */
     uint64_t lag_until_ms; /* The time may lag until the monotonic clock has this value. */
     uint64_t read_ms;      /* The time has last been read at this time of the monotonic clock. */
     uint64_t latest_ms;    /* That reading has had this result. */

@@ -73,7 +73,7 @@ static const cake__demand_t *ask(cake__consistent_run_t *run, cake__demand_t dem
     return run->demands[pipeline->first];
 }
 
-/* Reads the key through random nodes until its TTL and the permitted delay have certainly passed. */
+/* Polls the key through random nodes, and requires that it expires at most delay_ms after the end of its TTL. */
 static void follow_key(cake__consistent_run_t *run, const cake__demand_t *write, uint64_t delay_ms)
 {
     const uint64_t expired_ns =
@@ -102,8 +102,8 @@ static void restart_all_but(cake__trial_t *trial, const cake__trial_node_t *late
     }
 }
 
-/* The nodes that return first may be unable to tell which of their clocks is wrong. A second restart can set the time
- * back by the error of that clock, which prolongs the TTL. */
+/* The nodes that return first may be unable to tell which of their clocks is wrong. During a second restart, the
+ * cluster time can stand still, which prolongs the TTL. */
 static void restart_without_one_node(cake__consistent_run_t *run, const cake__trial_node_t *wrong)
 {
     cake__trial_t *trial = run->trial;

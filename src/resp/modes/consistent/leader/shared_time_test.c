@@ -110,7 +110,7 @@ static void restart_with_redis(fixture_t *fixture, int id)
     open_redis(&fixture->site, id);
 }
 
-/* The nodes 1 and 2 cannot know which of their clocks is wrong. */
+/* Restarts the cluster with one wrong clock and without node 3, whose clock would break the tie. Then takes a lock. */
 static void open_site_without_node_3(fixture_t *fixture, int wrong_id, int64_t error_ms)
 {
     open_led_site(&fixture->site);
@@ -192,7 +192,7 @@ static void no_sequence_of_restarts_steps_the_time(void **state)
     }
 }
 
-/* The time resumes behind both clocks, and then the slower one is corrected. */
+/* After an outage, the cluster time is behind both running nodes' clocks. Fixing the slow clock must cause no jump. */
 static void a_corrected_clock_adds_to_the_lag(void **state)
 {
     fixture_t fixture = {0};
@@ -210,7 +210,7 @@ static void a_corrected_clock_adds_to_the_lag(void **state)
     test_close(&fixture.site.test);
 }
 
-/* The operator has read the warning, has corrected the slow clock, and restarts all nodes. */
+/* The cluster time is 40 s behind, although all clocks are right again. Each outage of 2,560 s removes 20 s of that. */
 static void a_lag_shrinks_while_all_nodes_are_down(void **state)
 {
     fixture_t fixture = {0};
