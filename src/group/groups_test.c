@@ -410,6 +410,32 @@ static void a_leader_with_a_full_disk_hands_over(void **state)
     test_close(&test);
 }
 
+/* The group has four voters. Node 4 is down, and nodes 2 and 3 reach only the leader, so neither could win. */
+static void a_leader_hands_over_only_to_a_voter_with_a_quorum(void **state)
+{
+    test_cluster_t test = {0};
+    cake_group_t *group;
+    test_open(&test, 4);
+    open_groups(&test, 4);
+    wait_ms(&test, 3000);
+    const cake_group_options_t options = {.size = sizeof options, .replicas = 4};
+    assert_int_equal(cake_group_open(test.nodes[1].groups, "four", "tally", &options, &group), 0);
+    assert_int_equal(cake_group_transfer(group, 1), 0);
+    crash_node(&test, 4);
+    cake__world_cut_both(test.voting.cluster.world, 2, 3, true);
+    wait_ms(&test, 3000);
+    const cake__raft_t *raft = &group->replica->raft;
+    const uint64_t term = raft->hard.term;
+    assert_int_equal(cake_groups_drain(test.nodes[1].groups, true), 0);
+    wait_ms(&test, 3000);
+    assert_int_equal(raft->hard.term, term);
+    assert_int_equal(add_to(&test, 2, "four"), 1);
+    cake__world_cut_both(test.voting.cluster.world, 2, 3, false);
+    wait_ms(&test, 5000);
+    assert_in_range(cake__raft_node_of(raft->leader), 2, 3);
+    test_close(&test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -432,6 +458,7 @@ int main(void)
         cmocka_unit_test(a_follower_relays_requests_around_a_broken_link),
         cmocka_unit_test(the_log_stops_growing_while_snapshots_fail),
         cmocka_unit_test(a_leader_with_a_full_disk_hands_over),
+        cmocka_unit_test(a_leader_hands_over_only_to_a_voter_with_a_quorum),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -26,7 +26,7 @@ static cake__group_standing_t standing_of(const cake__group_replica_t *replica)
 {
     if (cake__replica_leads(replica))
         return replica->raft.leading->transferee == 0 ? CAKE__GROUP_IS_LEADER : CAKE__GROUP_IS_TRANSFERRING;
-    return cake__replica_is_fit(replica) ? CAKE__GROUP_IS_FOLLOWER : CAKE__GROUP_IS_UNFIT;
+    return cake__replica_can_take_over(replica) ? CAKE__GROUP_IS_FOLLOWER : CAKE__GROUP_IS_UNFIT;
 }
 
 void cake__group_send_status(cake__group_peer_t *peer, uint64_t group_id, cake__raft_id_t asker)

@@ -255,6 +255,12 @@ bool cake__replica_is_fit(const cake__group_replica_t *replica)
            !cake__replica_is_crowded(replica) && !cake__versions_is_ahead(replica);
 }
 
+bool cake__replica_can_take_over(const cake__group_replica_t *replica)
+{
+    return cake__replica_is_fit(replica) &&
+           cake__raft_config_is_quorum(&replica->raft.config, cake__replica_reachable(replica));
+}
+
 void cake__replica_on_message(cake__group_peer_t *peer, uint64_t group_id, cake_slice_t body)
 {
     cake__group_replica_t *replica = cake__group_active(cake__map_get_u64(&peer->groups->by_id, group_id));
@@ -265,7 +271,7 @@ void cake__replica_on_message(cake__group_peer_t *peer, uint64_t group_id, cake_
     if (reader.err != 0 || cake__raft_node_of(message->from) != peer->node_id)
         return;
     if (replica == NULL || message->to != replica->raft.self ||
-        (message->kind == CAKE__RAFT_TIMEOUT_NOW && !cake__replica_is_fit(replica))) {
+        (message->kind == CAKE__RAFT_TIMEOUT_NOW && !cake__replica_can_take_over(replica))) {
         cake__group_send_status(peer, group_id, 0);
         return;
     }
@@ -461,6 +467,6 @@ void cake__replica_advance(cake__group_replica_t *replica)
         lead(replica, reachable);
     else if (raft->leader == 0)
         seek_leader(replica);
-    else if (replica->has_reported_unfit && cake__replica_is_fit(replica))
+    else if (replica->has_reported_unfit && cake__replica_can_take_over(replica))
         cake__group_send_status(leader, replica->group->id, 0);
 }

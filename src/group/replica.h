@@ -197,6 +197,9 @@ void cake__replica_reconnect(cake__group_replica_t *replica, const cake__group_p
 void cake__replica_on_message(cake__group_peer_t *peer, uint64_t group_id, cake_slice_t body);
 /* Returns whether the replica could serve requests promptly as a leader. */
 bool cake__replica_is_fit(const cake__group_replica_t *replica);
+/* Returns whether the replica is fit and reaches a quorum. A handover skips the pre-vote, so a successor without a
+ * quorum would depose the leader and then lose its election. */
+bool cake__replica_can_take_over(const cake__group_replica_t *replica);
 /* Runs run(job) on job->worker or on the snapshot lane, then calls job->finish(job), and frees the job. */
 void cake__replica_submit(cake__group_job_t *job, cake_event_fn run);
 
