@@ -12,6 +12,7 @@
 #define KEYS        6u
 #define TTL_MS      1500u
 #define ABSENCE_MS  5000u
+#define RECORD_MS   1500u /* A voter stores a lagging time every second, and that write takes some time too. */
 #define POLL_MS     200u
 #define ROUNDING_MS 10u
 #define VOTERS_MIN  3
@@ -102,8 +103,8 @@ static void restart_all_but(cake__trial_t *trial, const cake__trial_node_t *late
     }
 }
 
-/* The nodes that return first may be unable to tell which of their clocks is wrong. During a second restart, the
- * cluster time can stand still, which prolongs the TTL. */
+/* The nodes that return first may be unable to tell which of their clocks is wrong. After a second restart, the
+ * cluster time resumes at its last record, so the outage and the age of that record prolong the TTL. */
 static void restart_without_one_node(cake__consistent_run_t *run, const cake__trial_node_t *wrong)
 {
     cake__trial_t *trial = run->trial;
@@ -115,12 +116,16 @@ static void restart_without_one_node(cake__consistent_run_t *run, const cake__tr
     cake__world_run_for(trial->world, ABSENCE_MS * CAKE_NS_PER_MS);
     const cake__demand_t *write =
         ask(run, (cake__demand_t){.kind = CAKE__DEMAND_SET_TTL, .duration_ms = restarts_twice ? ABSENCE_MS : TTL_MS});
+    const uint64_t crashed_ns = now_ns(run);
     if (restarts_twice)
         restart_all_but(trial, late);
     cake__node_up(late, true);
     trial->calm_since_ns = now_ns(run);
-    if (write->outcome == CAKE__DEMAND_SUCCEEDED)
-        follow_key(run, write, restarts_twice ? CAKE__TIME_STEP_MS : 0);
+    if (write->outcome != CAKE__DEMAND_SUCCEEDED)
+        return;
+    if (restarts_twice) /* The reply marks the end of the outage. */
+        (void)ask(run, (cake__demand_t){.kind = CAKE__DEMAND_GET_TTL, .target = write->number});
+    follow_key(run, write, restarts_twice ? (now_ns(run) - crashed_ns) / CAKE_NS_PER_MS + RECORD_MS : 0);
 }
 
 /* The clock jumps while a key exists. Finally, the true time catches up with a clock that is ahead, because nodes

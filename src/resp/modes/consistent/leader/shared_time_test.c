@@ -230,6 +230,27 @@ static void a_lag_shrinks_while_all_nodes_are_down(void **state)
     test_close(&fixture.site.test);
 }
 
+static void the_other_voters_replace_a_damaged_lag_record(void **state)
+{
+    const cake_slice_t name = cake__slice_str(CAKE__LAG_ROW);
+    const uint8_t garbage[32] = {[7] = 1, [15] = 1};
+    for (size_t len = 8; len <= sizeof garbage; len += 8) {
+        fixture_t fixture = {0};
+        open_lagging_site(&fixture, 1);
+        wait_ms(&fixture.site.test, 2000);
+        for (int id = 1; id <= NODES; id++)
+            crash_node(&fixture.site.test, id);
+        const cake_write_t write = cake__group_row_write(CAKE__LAG_ROW, name, cake__slice(garbage, len));
+        cake_storage_t *storage = fixture.site.test.nodes[2].wal.storage;
+        assert_int_equal(storage->ops->write(storage, &(cake_batch_t){.writes = &write, .write_count = 1}), 0);
+        for (int id = 1; id <= NODES; id++)
+            restart_with_redis(&fixture, id);
+        wait_ms(&fixture.site.test, 5000);
+        assert_in_range(error_of(&fixture, 2) + 42000, 0, 2100);
+        test_close(&fixture.site.test);
+    }
+}
+
 static void a_late_heartbeat_keeps_the_lag(void **state)
 {
     fixture_t fixture = {0};
@@ -558,6 +579,7 @@ int main(void)
         cmocka_unit_test(no_sequence_of_restarts_steps_the_time),
         cmocka_unit_test(a_corrected_clock_adds_to_the_lag),
         cmocka_unit_test(a_lag_shrinks_while_all_nodes_are_down),
+        cmocka_unit_test(the_other_voters_replace_a_damaged_lag_record),
         cmocka_unit_test(a_late_heartbeat_keeps_the_lag),
         cmocka_unit_test(a_new_timekeeper_keeps_the_lag),
         cmocka_unit_test(an_old_configuration_changes_no_time),
