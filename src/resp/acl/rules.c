@@ -295,22 +295,36 @@ static const char *apply_denials(selector_draft_t *selector, const cake__acl_edi
     return problem;
 }
 
+/* Returns the position of the argument that closes the selector at `start`, or edit->count. A pattern may end with a
+ * parenthesis too. ACL LIST ends each selector with a command rule, so such a rule takes precedence over a pattern. */
+static size_t find_selector_end(const cake__acl_edit_t *edit, size_t start)
+{
+    size_t end = edit->count;
+    for (size_t at = start; at < edit->count && (at == start || first_byte(edit->words[at]) != '('); at++) {
+        const cake_slice_t word = edit->words[at];
+        const bool may_close = word.len > 0 && first_byte(skip(word, word.len - 1)) == ')';
+        if (may_close && (end == edit->count || first_byte(word) == '+' || first_byte(word) == '-'))
+            end = at;
+    }
+    return end;
+}
+
 /* A selector is in parentheses, and may span several arguments. The function advances *at to the last of them. */
 static const char *add_selector(user_draft_t *draft, const cake__acl_edit_t *edit, size_t *at)
 {
+    const size_t start = *at;
     selector_draft_t selector;
     const char *problem = NULL;
+    *at = find_selector_end(edit, start);
+    if (*at == edit->count)
+        return "Unmatched parenthesis in acl selector";
     selector_init(&selector, draft->selectors.alloc);
     selector_reset(&selector, draft->opens_channels);
-    for (cake_slice_t rules = skip(edit->words[*at], 1);; rules = edit->words[++*at]) {
-        const bool is_last = rules.len > 0 && first_byte(skip(rules, rules.len - 1)) == ')';
-        rules.len -= is_last;
-        for (cake_slice_t rule; problem == NULL && cake__acl_next_word(&rules, &rule);)
+    for (size_t i = start; i <= *at; i++) {
+        cake_slice_t rules = skip(edit->words[i], i == start), rule;
+        rules.len -= i == *at;
+        while (problem == NULL && cake__acl_next_word(&rules, &rule))
             problem = rule.len == 0 ? NULL : apply_selector_rule(&selector, draft->table, rule);
-        if (problem == NULL && !is_last && *at + 1 == edit->count)
-            problem = "Unmatched parenthesis in acl selector";
-        if (problem != NULL || is_last)
-            break;
     }
     cake_slice_t denial;
     if (problem == NULL)
