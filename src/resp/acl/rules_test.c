@@ -164,6 +164,17 @@ static void permissions_follow_redis(void **state)
     }
 }
 
+static void a_selector_in_one_argument_takes_no_later_rule(void **state)
+{
+    const cake_slice_t words[] = {cake__slice_str("u"), cake__slice_str("(+get ~a)"), cake__slice_str("+set)")};
+    const cake__acl_edit_t edit = {CAKE__ACL_SET_USER, words, CAKE_COUNT_OF(words), .commands = all_commands()};
+    cake__buf_t bytes = {.alloc = &cake__libc_alloc};
+    cake__acl_outcome_t outcome;
+    assert_false(cake__acl_apply(NULL, &edit, 1, 0, &bytes, &outcome));
+    assert_non_null(strstr(outcome.error, "'+set)': Unknown command"));
+    cake__buf_free(&bytes);
+}
+
 static void the_last_administrator_stays(void **state)
 {
     static const char *const locks[] = {"default off", "default resetpass", "default -acl|setuser", "default -@admin"};
@@ -286,6 +297,7 @@ int main(void)
         cmocka_unit_test(rules_have_a_canonical_form),
         cmocka_unit_test(bad_rules_are_refused),
         cmocka_unit_test(permissions_follow_redis),
+        cmocka_unit_test(a_selector_in_one_argument_takes_no_later_rule),
         cmocka_unit_test(the_last_administrator_stays),
         cmocka_unit_test(sizes_are_limited),
         cmocka_unit_test(a_login_ends_if_its_password_was_already_revoked),
