@@ -397,6 +397,8 @@ static void react_to_core(cake__group_replica_t *replica)
         notify_members(replica);
     if (raft->leader != 0)
         replica->election_ns = replica->election_count = 0;
+    if (raft->leader != 0 && (replica->group->is_shard || cake__group_is_database(replica->group)))
+        groups->peers->time.has_seen_leader = true;
     drop_leader_state(replica);
     replica->leader_changes += raft->leader != 0;
     replica->seen_leader = raft->leader;

@@ -280,7 +280,7 @@ static void correct(cake_groups_t *groups, int64_t own_epoch_ms)
     if (time->is_timekeeper || bound_timekeepers(groups, &bounds))
         follow_bounds(groups, bounds);
     time->doubt_ms = 0;
-    if (!time->is_timekeeper || (!time->is_in_use && replica->raft.leader == 0))
+    if (!time->is_timekeeper || !time->has_seen_leader)
         return;
     time->is_in_use = true;
     time->doubt_ms = measure_doubt(replica, bounds.earliest_ms);

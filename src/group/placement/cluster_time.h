@@ -33,7 +33,8 @@
 typedef struct cake__cluster_time {
     bool is_known; /* Until this member becomes true, the time is that of the local clock. */
     bool is_timekeeper;
-    bool is_in_use; /* The home group has had a leader since this node started, so TTLs may rely on the time. */
+    bool has_seen_leader; /* The home group or a shard has had a leader since this node started. */
+    bool is_in_use;       /* The node has been a timekeeper since then, so TTLs may rely on its time. */
     bool has_reported_lag;
     uint64_t voters; /* This hash detects changes of the Raft configuration. It is 0 except on a timekeeper. */
     int64_t epoch_ms;

@@ -230,6 +230,30 @@ static void a_lag_shrinks_while_all_nodes_are_down(void **state)
     test_close(&fixture.site.test);
 }
 
+/* A shard grants a lock while the home group has no leader. After the next restart, the slow clock is outvoted. */
+static void a_lock_of_a_shard_has_a_lag_record(void **state)
+{
+    fixture_t fixture;
+    open_fixture(&fixture);
+    shift_clock(&fixture, 1, -40000);
+    for (int id = 1; id <= NODES; id++)
+        crash_node(&fixture.site.test, id);
+    for (int id = 1; id <= 2; id++) {
+        restart_with_redis(&fixture, id);
+        consistent_of(&fixture.site, id)->groups->database->replica->election_ns = CAKE_NEVER;
+    }
+    wait_ms(&fixture.site.test, 5000);
+    assert_command(&fixture, "SET", fixture.far, "a NX PX 30000", "+OK;");
+    assert_int_equal(consistent_of(&fixture.site, 2)->groups->database->replica->raft.leader, 0);
+    crash_node(&fixture.site.test, 1);
+    crash_node(&fixture.site.test, 2);
+    for (int id = 1; id <= NODES; id++)
+        restart_with_redis(&fixture, id);
+    wait_ms(&fixture.site.test, 5000);
+    assert_command(&fixture, "EXISTS", fixture.far, "", ":1;");
+    test_close(&fixture.site.test);
+}
+
 static void the_other_voters_replace_a_damaged_lag_record(void **state)
 {
     const cake_slice_t name = cake__slice_str(CAKE__LAG_ROW);
@@ -579,6 +603,7 @@ int main(void)
         cmocka_unit_test(no_sequence_of_restarts_steps_the_time),
         cmocka_unit_test(a_corrected_clock_adds_to_the_lag),
         cmocka_unit_test(a_lag_shrinks_while_all_nodes_are_down),
+        cmocka_unit_test(a_lock_of_a_shard_has_a_lag_record),
         cmocka_unit_test(the_other_voters_replace_a_damaged_lag_record),
         cmocka_unit_test(a_late_heartbeat_keeps_the_lag),
         cmocka_unit_test(a_new_timekeeper_keeps_the_lag),
