@@ -112,7 +112,7 @@ enum {
 /* The cluster time expires keys, and can be behind the wall clocks (cluster_time.h). Voters store and exchange this
  * record, so that a restart does not make that time jump forward. end_ms is 0 if the time is not behind. */
 typedef struct cake__time_lag {
-    uint64_t reached_ms; /* The cluster time is at least this Unix time, or is unknown if this is 0. */
+    uint64_t reached_ms; /* The cluster time has reached this Unix time. The value 0 means unknown. */
     uint64_t end_ms;     /* The cluster time catches up with the clocks before they show this time. */
 } cake__time_lag_t;
 

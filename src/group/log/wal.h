@@ -68,7 +68,7 @@ typedef struct cake__wal {
     bool are_owners_due; /* The next write stores that row, or erases it if the buffer is empty. */
 
     cake__time_lag_t lag; /* The storage backend keeps this record in the row CAKE__LAG_ROW. */
-    bool is_lag_due;      /* The next write stores that row, or erases it if lag.end_ms is 0. */
+    bool is_lag_due;      /* The next write to the log stores `lag`, or erases its row if lag.end_ms is 0. */
 
     bool is_release_due; /* A tick has to compute pinned_row again, even if little is written. */
     bool is_refetching;  /* A lane is reading rows (log_cache.h). */

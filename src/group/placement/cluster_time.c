@@ -145,7 +145,8 @@ static uint64_t hash_voters(const cake__raft_config_t *config)
     return hash;
 }
 
-/* Returns the maximum of the lag records of all nodes. The age of each heartbeat is added to the time in it. */
+/* Returns the largest reached_ms and the largest end_ms among the lag records of all nodes. A peer's time has advanced
+ * since its heartbeat arrived, so the function adds the age of that heartbeat to the peer's reached_ms. */
 static cake__time_lag_t merge_lags(const cake_groups_t *groups)
 {
     cake__time_lag_t lag = groups->wal->lag;

@@ -40,7 +40,7 @@ typedef struct cake__cluster_time {
     int64_t epoch_ms;
     int64_t goal_ms;       /* A higher epoch falls to this one. */
     int64_t own_epoch_ms;  /* The goal is based on this epoch of the local clock. */
-    int64_t doubt_ms;      /* The clocks of unmeasured voters could raise the median by this much. */
+    int64_t doubt_ms;      /* Voters whose clocks are unknown could raise the median clock by this much. */
     uint64_t lag_until_ms; /* The time may lag until the monotonic clock has this value. */
     uint64_t read_ms;      /* The time has last been read at this time of the monotonic clock. */
     uint64_t latest_ms;    /* That reading has had this result. */

@@ -303,7 +303,9 @@ static size_t find_selector_end(const cake__acl_edit_t *edit, size_t start)
     for (size_t at = start; at < edit->count && (at == start || first_byte(edit->words[at]) != '('); at++) {
         const cake_slice_t word = edit->words[at];
         const bool may_close = word.len > 0 && first_byte(skip(word, word.len - 1)) == ')';
-        if (may_close && has_space_or_zero(word) && end == edit->count) /* No word of a listing has a space. */
+        /* An argument such as "(+get ~a)" closes its selector, whatever follows. A line of ACL LIST never yields
+         * such an argument, because the line is split at its spaces. */
+        if (may_close && has_space_or_zero(word) && end == edit->count)
             return at;
         if (may_close && (end == edit->count || first_byte(word) == '+' || first_byte(word) == '-'))
             end = at;

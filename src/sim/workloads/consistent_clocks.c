@@ -123,7 +123,8 @@ static void restart_without_one_node(cake__consistent_run_t *run, const cake__tr
     trial->calm_since_ns = now_ns(run);
     if (write->outcome != CAKE__DEMAND_SUCCEEDED)
         return;
-    if (restarts_twice) /* The reply marks the end of the outage. */
+    /* This read waits until the cluster serves requests again, so that the permitted delay includes the outage. */
+    if (restarts_twice)
         (void)ask(run, (cake__demand_t){.kind = CAKE__DEMAND_GET_TTL, .target = write->number});
     follow_key(run, write, restarts_twice ? (now_ns(run) - crashed_ns) / CAKE_NS_PER_MS + RECORD_MS : 0);
 }
