@@ -194,6 +194,16 @@ static bool is_handing_over(const cake_groups_t *groups)
     return false;
 }
 
+static bool has_replicas(const cake_groups_t *groups)
+{
+    CAKE__GROUPS_FOR_EACH(group, groups)
+    {
+        if (group->replica != NULL)
+            return true;
+    }
+    return false;
+}
+
 static void stop_serving(cake_groups_t *groups)
 {
     groups->phase = CAKE__GROUPS_CLOSING;
@@ -203,6 +213,7 @@ static void stop_serving(cake_groups_t *groups)
     {
         groups->env->ops->timer_cancel(groups->env, &group->timer);
     }
+    cake__census_withdraw(groups->node, has_replicas(groups));
     retire_replicas(groups);
     cake__group_peers_stop(groups);
     cake__inventory_stop(groups);
@@ -452,7 +463,7 @@ static int announce_and_open(cake_node_t *node, const cake_groups_options_t *opt
         return open_groups(node, options, out);
     err = cake_node_publish(node, CAKE__GROUPS, "", 1);
     if (err == 0 && (err = open_groups(node, options, out)) != 0)
-        (void)cake_node_publish(node, CAKE__GROUPS, NULL, 0);
+        cake__census_withdraw(node, true);
     return err;
 }
 

@@ -312,7 +312,6 @@ void cake__group_peers_stop(cake_groups_t *groups)
 {
     groups->env->ops->timer_cancel(groups->env, &groups->peers->tick);
     cake_watch_stop(groups->peers->watch);
-    (void)cake_node_publish(groups->node, CAKE__GROUPS, NULL, 0);
     CAKE__GROUP_PEERS_FOR_EACH(peer, groups)
     {
         peer->is_up = false;

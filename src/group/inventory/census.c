@@ -7,6 +7,7 @@
 #include "store/store.h"
 
 #define STARTING_MS 10000u /* A member that has run for this long without opening its groups has none. */
+#define CLOSED_NAME CAKE__GROUPS ".closed" /* A node publishes this name if its closed groups may have replicas. */
 
 static void note_delay(cake__delay_t *delay, cake__delay_cause_t cause, uint16_t node_id)
 {
@@ -38,6 +39,22 @@ static bool has_announced(const cake_groups_t *groups, uint16_t node_id)
 {
     size_t len = 0;
     return cake_node_published(groups->node, node_id, CAKE__GROUPS, NULL, &len) != CAKE_ENOTFOUND;
+}
+
+static bool has_closed_replicas(const cake_groups_t *groups, uint16_t node_id)
+{
+    size_t len = 0;
+    return cake_node_published(groups->node, node_id, CLOSED_NAME, NULL, &len) != CAKE_ENOTFOUND;
+}
+
+/* Gossip delivers the changes of one node in order, so a peer always sees at least one of the two names. */
+void cake__census_withdraw(cake_node_t *node, bool may_have_replicas)
+{
+    if (!may_have_replicas)
+        (void)cake_node_publish(node, CLOSED_NAME, NULL, 0);
+    else if (cake_node_publish(node, CLOSED_NAME, "", 1) != 0)
+        return;
+    (void)cake_node_publish(node, CAKE__GROUPS, NULL, 0);
 }
 
 /* A node that has lost its disk knows no members until it meets them, so its census alone proves nothing. The voters
@@ -142,6 +159,8 @@ static void note_hostless(cake_groups_t *groups, const cake__fanout_answer_t *an
     cake__census_t *census = &groups->inventory->census;
     if (has_announced(groups, answer->node_id))
         note_delay(&census->absent, CAKE__DELAY_STARTING, answer->node_id);
+    else if (has_closed_replicas(groups, answer->node_id))
+        note_delay(&census->absent, CAKE__DELAY_CLOSED, answer->node_id);
     census->hostless = answer->node_id;
     census->hostless_hash += hash_run(answer->node_id, answer->generation);
 }

@@ -29,6 +29,7 @@ typedef enum cake__delay_cause {
     CAKE__DELAY_DOWN,
     CAKE__DELAY_SILENT,
     CAKE__DELAY_STARTING,
+    CAKE__DELAY_CLOSED,
     CAKE__DELAY_CHECKING,
     CAKE__DELAY_JOINING,
 } cake__delay_cause_t;
@@ -115,6 +116,9 @@ uint64_t cake__census_hash_live(const cake_groups_t *groups);
 uint64_t cake__census_count_live(const cake_groups_t *groups);
 /* Returns a member that has responded without groups, if that member may still be about to open them. */
 cake__delay_t cake__census_find_starting(const cake_groups_t *groups);
+/* Withdraws the announcement of this node's groups. If replicas may remain on its disk, the node announces that fact
+ * instead, so that no census takes it for a node without groups. */
+void cake__census_withdraw(cake_node_t *node, bool may_have_replicas);
 void cake__census_start(cake_groups_t *groups);
 void cake__census_cancel(cake_groups_t *groups);
 /* Returns whether the node has reported its replicas to the census that is ending. */

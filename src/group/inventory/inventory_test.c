@@ -315,6 +315,29 @@ static void a_member_that_restarts_after_a_new_bootstrap_blocks_creation(void **
     }
 }
 
+/* A stopping node closes its groups some time before it leaves. The timeout exceeds the wait for a starting member. */
+static void a_member_that_has_closed_its_replicas_blocks_creation(void **state)
+{
+    test_cluster_t test = {.options.timeout_ms = 30000};
+    open_with_one_acceptor(&test, 5);
+    for (int id = 1; id <= 3; id++)
+        assert_int_equal(cake_groups_close(test.nodes[id].groups), 0);
+    lose_registers(&test, 5);
+    assert_int_equal(add(&test, 5), CAKE_ENOTENOUGHNODES);
+    assert_delay(&test, 5, "has closed its groups");
+    test_close(&test);
+}
+
+static void a_member_that_has_closed_no_replica_permits_creation(void **state)
+{
+    test_cluster_t test = {.options.timeout_ms = 30000};
+    open_with_one_acceptor(&test, 5);
+    assert_int_equal(cake_groups_close(test.nodes[4].groups), 0);
+    lose_registers(&test, 5);
+    assert_int_equal(add_to(&test, 5, "other"), 1);
+    test_close(&test);
+}
+
 static cake_node_t *opening_node;
 
 static bool has_announced_groups(cake_node_t *node)
@@ -341,6 +364,7 @@ static void a_node_announces_its_groups_while_it_reads_its_log(void **state)
     wal->ops = &ops;
     assert_int_equal(try_open_groups(&test, 4, wal, snapshots), CAKE_EIO);
     assert_false(has_announced_groups(opening_node));
+    assert_int_equal(cake_node_published(opening_node, 4, CAKE__GROUPS ".closed", NULL, &(size_t){0}), CAKE_ETOOBIG);
     wal->ops->close(wal);
     snapshots->ops->close(snapshots);
     test_close(&test);
@@ -769,6 +793,8 @@ int main(void)
         cmocka_unit_test(creation_waits_until_the_replicas_have_written_their_descriptors),
         cmocka_unit_test(a_member_that_is_still_opening_its_groups_blocks_creation),
         cmocka_unit_test(a_member_that_restarts_after_a_new_bootstrap_blocks_creation),
+        cmocka_unit_test(a_member_that_has_closed_its_replicas_blocks_creation),
+        cmocka_unit_test(a_member_that_has_closed_no_replica_permits_creation),
         cmocka_unit_test(a_node_announces_its_groups_while_it_reads_its_log),
         cmocka_unit_test(a_group_that_was_created_again_replaces_an_outdated_register),
         cmocka_unit_test(a_replica_that_missed_a_deletion_yields_to_the_next_group),
