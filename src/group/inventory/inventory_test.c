@@ -1,40 +1,11 @@
 /* These tests cover registers that have lost the names of groups, and the groups that are split or lost as a result.
  * ctest: no-tsan: the simulated cluster has no threads */
-#include "group/cluster_test.h"
+#include "group/inventory/inventory_test.h"
 #include "group/remote/remote.h"
 #include "group/replica.h"
 #include "register/calls.h"
 
 #define SETTLE_MS 6000u
-
-/* Creates "g" with 5 commands on nodes 1 to 3. The last node is the only acceptor, and all nodes host groups. */
-static void open_with_one_acceptor(test_cluster_t *test, int count)
-{
-    const char last[] = {(char)('0' + count), 0};
-    test->voting.options.is_manual = true;
-    test_open(test, count);
-    assert_int_equal(change_to(&test->voting, 1, last), 0);
-    add_until(test, 1, 5);
-    for (int id = 4; id <= count; id++)
-        open_groups(test, id);
-    wait_ms(test, 3000);
-}
-
-/* The node loses its registers, and the rescue leaves them empty. */
-static void lose_registers(test_cluster_t *test, int id)
-{
-    crash_node(test, id);
-    lose_disk(&test->voting, id);
-    restart_node(test, id);
-    assert_int_equal(cake_registers_rescue(test->voting.nodes[id].registers, NULL), 0);
-}
-
-static void crash_replicas(test_cluster_t *test)
-{
-    for (int id = 1; id <= 3; id++)
-        crash_node(test, id);
-    wait_ms(test, 20000);
-}
 
 static void forget_node(test_cluster_t *test, int id, uint16_t removed)
 {
