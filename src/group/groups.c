@@ -194,16 +194,6 @@ static bool is_handing_over(const cake_groups_t *groups)
     return false;
 }
 
-static bool has_replicas(const cake_groups_t *groups)
-{
-    CAKE__GROUPS_FOR_EACH(group, groups)
-    {
-        if (group->replica != NULL)
-            return true;
-    }
-    return false;
-}
-
 static void stop_serving(cake_groups_t *groups)
 {
     groups->phase = CAKE__GROUPS_CLOSING;
@@ -213,7 +203,7 @@ static void stop_serving(cake_groups_t *groups)
     {
         groups->env->ops->timer_cancel(groups->env, &group->timer);
     }
-    cake__census_withdraw(groups->node, has_replicas(groups));
+    cake__census_withdraw(groups->node, groups->stats.replicas > 0);
     retire_replicas(groups);
     cake__group_peers_stop(groups);
     cake__inventory_stop(groups);

@@ -7,7 +7,8 @@
 #include "store/store.h"
 
 #define STARTING_MS 10000u /* A member that has run for this long without opening its groups has none. */
-#define CLOSED_NAME CAKE__GROUPS ".closed" /* A node publishes this name if its closed groups may have replicas. */
+/* A node gossips this key while it runs no Raft groups, but may have their replicas on its disk. */
+#define CLOSED_NAME CAKE__GROUPS ".closed"
 
 static void note_delay(cake__delay_t *delay, cake__delay_cause_t cause, uint16_t node_id)
 {
@@ -47,7 +48,8 @@ static bool has_closed_replicas(const cake_groups_t *groups, uint16_t node_id)
     return cake_node_published(groups->node, node_id, CLOSED_NAME, NULL, &len) != CAKE_ENOTFOUND;
 }
 
-/* Gossip delivers the changes of one node in order, so a peer always sees at least one of the two names. */
+/* The function adds the key CLOSED_NAME before it removes the key CAKE__GROUPS. Gossip keeps the order of one node's
+ * changes, so a peer that sees the removal also sees the new key. */
 void cake__census_withdraw(cake_node_t *node, bool may_have_replicas)
 {
     if (!may_have_replicas)

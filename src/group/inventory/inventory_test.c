@@ -286,7 +286,8 @@ static void a_member_that_restarts_after_a_new_bootstrap_blocks_creation(void **
     }
 }
 
-/* A stopping node closes its groups some time before it leaves. The timeout exceeds the wait for a starting member. */
+/* A stopping node closes its Raft groups while it is still a member. The request waits for 30 s, which exceeds the
+ * 10 s after which the inventory assumes that a member has no groups. */
 static void a_member_that_has_closed_its_replicas_blocks_creation(void **state)
 {
     test_cluster_t test = {.options.timeout_ms = 30000};

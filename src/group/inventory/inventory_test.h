@@ -1,4 +1,4 @@
-/* These functions stage the failures for the tests of the inventory. */
+/* These helpers of inventory_test.c create a Raft group, and inject crashes and losses of the registers. */
 #ifndef CAKE_GROUP_INVENTORY_INVENTORY_TEST_H
 #define CAKE_GROUP_INVENTORY_INVENTORY_TEST_H
 
