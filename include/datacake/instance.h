@@ -51,12 +51,17 @@ typedef struct cake_instance_options {
      * `storage` must be NULL. The directory does not open without the callback, and cake_instance_backup refuses the
      * node. */
     int (*open_store)(cake_storage_t **storage, void *arg);
-    /* This pointer is passed to open_store. */
+    /* This pointer is passed to open_store and prepare. */
     void *arg;
     /* If this member is true, the files of the store and the registers never return disk space. Default: false. */
     bool never_shrinks;
     /* If this member is true, the store and the registers neither write nor verify checksums. Default: false. */
     bool omits_checksums;
+    /* This optional callback runs on the calling thread, after all parts have opened and before the node serves its
+     * peers. A program adds its services here, and must not wait for the cluster. An error ends the start. */
+    int (*prepare)(cake_instance_t *instance, void *arg);
+    /* These options open the operator's endpoint (datacake/http.h). Default: the instance has no endpoint. */
+    const struct cake_http_options *http;
 } cake_instance_options_t;
 
 /* This macro initializes a cake_instance_options_t. */

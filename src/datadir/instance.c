@@ -207,6 +207,31 @@ static int follow_settings(opening_t *opening)
                              dir);
 }
 
+static int prepare(opening_t *opening)
+{
+    const cake_instance_options_t *options = &opening->options;
+    opening->instance->parts.node->has_instance = true;
+    const int err = options->prepare != NULL ? options->prepare(&opening->instance->parts, options->arg) : 0;
+    return err == 0
+               ? 0
+               : cake__outcome_say(&opening->outcome, err, "the callback prepare has failed: %s", cake_strerror(err));
+}
+
+static int open_endpoint(opening_t *opening)
+{
+    cake__instance_t *instance = opening->instance;
+    cake__http_head_t head;
+    if (opening->options.http == NULL)
+        return 0;
+    memcpy(&head, opening->options.http, sizeof head);
+    if (head.size < sizeof head || head.library == NULL)
+        return cake__outcome_say(&opening->outcome, CAKE_EINVAL,
+                                 "initialize the option http with CAKE_HTTP_OPTIONS_INIT");
+    const int err = head.library->open(instance, opening->options.http, &instance->endpoint, &opening->outcome);
+    instance->http = err == 0 ? head.library : NULL;
+    return err;
+}
+
 static int open_parts(opening_t *opening)
 {
     cake__instance_t *instance = opening->instance;
@@ -216,6 +241,8 @@ static int open_parts(opening_t *opening)
     int err = instance->has_directory ? open_directory(opening) : 0;
     err = err != 0 ? err : run_start(opening);
     err = err != 0 ? err : follow_settings(opening);
+    err = err != 0 ? err : prepare(opening);
+    err = err != 0 ? err : open_endpoint(opening);
     return err != 0 ? err : explain(opening, "store", cake__cluster_admit_peers(instance->parts.node));
 }
 
@@ -229,12 +256,10 @@ int cake_instance_open(const cake_instance_options_t *options, cake_instance_t *
     int err = take_options(&opening, options);
     if (err == 0)
         err = (opening.instance = calloc(1, sizeof *opening.instance)) != NULL ? open_parts(&opening) : CAKE_ENOMEM;
-    if (err == 0) {
+    if (err == 0)
         *instance = &opening.instance->parts;
-        (*instance)->node->has_instance = true;
-    } else {
+    else
         (void)cake_instance_close((cake_instance_t *)opening.instance);
-    }
     return cake__outcome_deliver(&opening.outcome, err, outcome);
 }
 
@@ -242,15 +267,21 @@ int cake_instance_close(cake_instance_t *instance)
 {
     if (instance == NULL)
         return 0;
+    cake__instance_t *own = (cake__instance_t *)instance;
     if (instance->node != NULL) {
+        cake_env_t *env = instance->node->env;
+        if (!cake__is_here(env))
+            return CAKE_ECLOSED;
+        if (env->ops->on_loop(env))
+            return CAKE_EDEADLK;
+        if (own->http != NULL)
+            own->http->close(own->endpoint);
+        own->http = NULL;
         instance->node->has_instance = false;
         const int err = cake_node_stop(instance->node);
-        if (err != 0) {
-            instance->node->has_instance = true;
-            return err;
-        }
+        CAKE_ASSERT(err == 0);
     }
-    cake__datadir_close(&((cake__instance_t *)instance)->directory);
+    cake__datadir_close(&own->directory);
     free(instance);
     return 0;
 }

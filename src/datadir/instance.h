@@ -11,12 +11,31 @@
 /* The data directory records this name of a backend if the program opens the backend of the store. */
 #define CAKE__CUSTOM_BACKEND "custom"
 
+struct cake__instance;
+
+/* libdatacake-http provides these functions, so that an instance without an endpoint does not link that library. */
+struct cake_http_library {
+    /* Opens the endpoint of a preparing instance. After an error, the outcome has the message. */
+    int (*open)(struct cake__instance *instance, const struct cake_http_options *options, void **endpoint,
+                cake_cluster_outcome_t *outcome);
+    /* Ends all requests, and frees the endpoint. The node is still running. */
+    void (*close)(void *endpoint);
+};
+
+/* cake_http_options_t begins with these members. */
+typedef struct cake__http_head {
+    size_t size;
+    const struct cake_http_library *library;
+} cake__http_head_t;
+
 typedef struct cake__instance {
     cake_instance_t parts; /* This member is first, so that the program's pointer leads to the struct. */
     bool has_directory;
     cake__datadir_t directory;
     cake_log_t log; /* The backends use this copy of the node's hook. */
     cake__settings_follower_t follower;
+    const struct cake_http_library *http; /* This member is NULL unless the endpoint is open. */
+    void *endpoint;
 } cake__instance_t;
 
 #endif
