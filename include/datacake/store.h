@@ -581,8 +581,8 @@ typedef enum cake_shard_event_kind {
     /* A local watch has found a shard for which it has no position. The documents of that shard follow. */
     CAKE_WATCH_GAINED,
     /* The watch has reported the documents of the shard, so your state may serve queries. The event occurs once after
-     * the start of the watch, and once after each gain or reset. A local watch also waits until its node has caught up
-     * with the other replicas. */
+     * the start of the watch, and once after each gain or reset. While the shard has a quorum, your state then
+     * has every write that a quorum had acknowledged before the watch started. */
     CAKE_WATCH_CAUGHT_UP,
     /* The shard has a better position, which can spare a resumed watch a reset. */
     CAKE_WATCH_PROGRESS,
@@ -644,10 +644,11 @@ CAKE_API int cake_store_shard_of(cake_store_t *store, const char *keyspace, cake
 
 /* This struct says where a shard is. A node that is still copying the shard is not listed. */
 typedef struct cake_shard_route {
-    /* These nodes have the shard. The first live_count of them are up. */
+    /* These nodes have the shard. The first live_count of them are up, and of those, the nodes that are known to lag
+     * come last. */
     const uint16_t *node_ids;
     size_t count, live_count;
-    /* This node has the shard, and comes first in node_ids. */
+    /* This node has the shard, and comes first in node_ids unless its copy lags. */
     bool is_local;
 } cake_shard_route_t;
 

@@ -238,6 +238,16 @@ bool cake__expiry_is_reading_key(cake__held_t *keyspace, const cake_id_t *id)
     return false;
 }
 
+bool cake__expiry_is_reading_dropped_key(const cake__held_t *keyspace)
+{
+    CAKE_LIST_FOR_EACH(link, &keyspace->key_reads)
+    {
+        if (CAKE_CONTAINER_OF(link, look_t, link)->deadline.at == 0)
+            return true;
+    }
+    return false;
+}
+
 static void tell_ended(const cake__deadline_t *deadline, cake_hlc_t version)
 {
     cake__held_t *keyspace = deadline->keyspace;

@@ -1,7 +1,10 @@
 /* locality.c has the public calls that say where the shards of a keyspace are, and the scan of the local shards. */
 #include "base/bits.h"
+#include "store/documents/keyspace.h"
+#include "store/documents/lane.h"
 #include "store/for_server.h"
 #include "store/replicas/peers.h"
+#include "store/sharding/poll.h"
 #include "store/sharding/scan.h"
 #include "store/writing/write.h"
 
@@ -51,25 +54,45 @@ static bool has_shard(const cake__peer_t *peer, const cake__store_shard_t *shard
     return layout->load == 0 && (cake__layout_voters(layout) & cake__layout_find(layout, peer->node_id)) != 0;
 }
 
-static size_t list_peers(cake_store_t *store, const cake__store_shard_t *shard, bool are_live, uint16_t *node_ids)
+/* A route lists the nodes in this order. */
+typedef enum { IS_CURRENT, IS_LAGGING, IS_DOWN } rank_t;
+
+static bool has_missed_writes(const cake__peer_t *peer, cake__held_t *held)
 {
-    size_t count = 0;
-    CAKE_LIST_FOR_EACH(link, &store->peers->all)
-    {
-        const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        if (cake__peer_is_there(peer) == are_live && has_shard(peer, shard))
-            node_ids[count++] = peer->node_id;
-    }
-    return count;
+    const cake__acked_t *acked = held == NULL ? NULL : cake__keyspace_acked(held, peer->node_id, false);
+    return acked != NULL && acked->missed_ns != 0 &&
+           cake__now_ns(peer->store->env) - acked->missed_ns > CAKE__BEHIND_MS * CAKE_NS_PER_MS;
 }
 
-static cake_shard_route_t make_route(cake_store_t *store, const cake__store_shard_t *shard, uint16_t *node_ids)
+/* `held` is the local copy, and may be NULL. */
+static rank_t rank_of(const cake__peer_t *peer, const cake__store_shard_t *shard, cake__held_t *held)
 {
+    if (!cake__peer_is_there(peer))
+        return IS_DOWN;
+    const cake__members_t member = shard == NULL ? 0 : cake__layout_find(&shard->layout, peer->node_id);
+    const bool has_said_so =
+        member != 0 && shard->progress[__builtin_ctz(member)].behind_ns > cake__now_ns(peer->store->env);
+    return peer->refuses || peer->status == CAKE_SUSPECT || has_said_so || has_missed_writes(peer, held) ? IS_LAGGING
+                                                                                                         : IS_CURRENT;
+}
+
+static cake_shard_route_t make_route(const mapping_t *mapping, cake__store_shard_t *shard, uint16_t *node_ids)
+{
+    cake_store_t *store = mapping->store;
+    cake__held_t *held = shard != NULL ? shard->held : cake__keyspace_get(store, cake__slice_str(mapping->keyspace));
     cake_shard_route_t route = {.node_ids = node_ids, .is_local = shard == NULL || cake__shard_is_local(shard)};
-    if (route.is_local)
-        node_ids[route.live_count++] = store->node->id;
-    route.live_count += list_peers(store, shard, true, node_ids + route.live_count);
-    route.count = route.live_count + list_peers(store, shard, false, node_ids + route.live_count);
+    const bool lags = route.is_local && (shard != NULL ? cake__shard_is_behind(shard) : cake__lanes_are_stuck(store));
+    for (rank_t rank = IS_CURRENT; rank <= IS_DOWN; rank++) {
+        route.live_count = route.count;
+        if (route.is_local && rank == (lags ? IS_LAGGING : IS_CURRENT))
+            node_ids[route.count++] = store->node->id;
+        CAKE_LIST_FOR_EACH(link, &store->peers->all)
+        {
+            const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
+            if (has_shard(peer, shard) && rank_of(peer, shard, held) == rank)
+                node_ids[route.count++] = peer->node_id;
+        }
+    }
     return route;
 }
 
@@ -78,7 +101,7 @@ static int make_map(void *arg)
 {
     mapping_t *mapping = arg;
     cake_store_t *store = mapping->store;
-    const cake__sharded_t *sharded = cake__sharded_find(store, cake__slice_str(mapping->keyspace));
+    cake__sharded_t *sharded = cake__sharded_find(store, cake__slice_str(mapping->keyspace));
     if (sharded == NULL && !store->is_joined)
         return CAKE_ENOTJOINED;
     const size_t count = sharded == NULL ? 1 : sharded->definition.shard_count;
@@ -91,7 +114,7 @@ static int make_map(void *arg)
     cake_shard_route_t *routes = (void *)(pointers + count);
     uint16_t *node_ids = (void *)(routes + count);
     for (size_t i = 0; i < count; i++) {
-        routes[i] = make_route(store, sharded == NULL ? NULL : &sharded->shards[i], node_ids + i * width);
+        routes[i] = make_route(mapping, sharded == NULL ? NULL : &sharded->shards[i], node_ids + i * width);
         pointers[i] = &routes[i];
     }
     *map = (cake_shard_map_t){pointers, count};

@@ -158,19 +158,29 @@ bool cake__shard_has_quorum_writes(cake__store_shard_t *shard, uint64_t age_ms)
 
 /* A member that is catching up reports only a part of its context. That part must count, or the source of the member
  * would appear to be behind as well. A voter that hears nobody may be the one that is cut off. */
-bool cake__shard_is_behind(cake__store_shard_t *shard)
+static bool is_behind_by(cake__store_shard_t *shard, uint64_t age_ms)
 {
     if (cake__lanes_are_stuck(shard->store))
         return true;
-    if (cake__shard_has_quorum_writes(shard, CAKE__BEHIND_MS))
+    if (cake__shard_has_quorum_writes(shard, age_ms))
         return false;
     const cake__members_t others = cake__layout_voters(&shard->layout) & cake__shard_live_members(shard) & ~shard->own;
     cake__members_t heard = 0;
     for (unsigned i = 0; i < shard->layout.count; i++) {
         const uint64_t time_ns = cake__max_u64(caught_up_ns(shard, i), shard->progress[i].subset_ns);
-        heard |= is_recent(shard, time_ns, CAKE__BEHIND_MS) ? 1u << i : 0;
+        heard |= is_recent(shard, time_ns, age_ms) ? 1u << i : 0;
     }
     return (others == 0 || (others & ~heard) != 0) && !cake__shard_suffices(shard, CAKE_QUORUM, heard | shard->own);
+}
+
+bool cake__shard_is_behind(cake__store_shard_t *shard)
+{
+    return is_behind_by(shard, CAKE__BEHIND_MS);
+}
+
+bool cake__shard_lags(cake__store_shard_t *shard, uint64_t since_ns)
+{
+    return is_behind_by(shard, (cake__now_ns(shard->store->env) - since_ns) / CAKE_NS_PER_MS);
 }
 
 /* If most replicas are lost, any other member may have the only copy of a write, so all live members must be heard. */

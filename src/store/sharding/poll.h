@@ -32,6 +32,8 @@ bool cake__shard_has_quorum_writes(cake__store_shard_t *shard, uint64_t age_ms);
  * more than CAKE__BEHIND_MS ago. Without a quorum, a copy is current if it keeps up with the other live voters. */
 #define CAKE__BEHIND_MS 5000u
 bool cake__shard_is_behind(cake__store_shard_t *shard);
+/* Works like cake__shard_is_behind, for the writes that were acknowledged before this time. */
+bool cake__shard_lags(cake__store_shard_t *shard, uint64_t since_ns);
 
 /* Returns whether this node has every write that a quorum has acknowledged before the current epoch. */
 bool cake__shard_has_earlier_writes(cake__store_shard_t *shard);

@@ -17,6 +17,7 @@
 #include "store/documents/keyspace.h"
 #include "store/replicas/peers.h"
 #include "store/shard_frontend.h"
+#include "store/sharding/levels.h"
 #include "store/watching/position.h"
 #include "store/watching/watch.h"
 
@@ -53,7 +54,8 @@ typedef struct {
     bool was_tried;
     bool is_opening;                 /* A request is opening the relay in advance. */
     bool is_caught_up, has_progress; /* The watcher of single shards has had that event, or lacks a fingerprint. */
-    uint64_t progress_ns;            /* The next event of progress may follow at this time. */
+    bool is_confirming;   /* The fetch requires a voter with the writes that a quorum had acknowledged at opened_ns. */
+    uint64_t progress_ns; /* The next event of progress may follow at this time. */
 } part_t;
 
 struct cake__feed {
@@ -67,7 +69,7 @@ struct cake__feed {
     unsigned started; /* The parts before this index have been queued at least once. */
     unsigned starting, busy, in_flight, tried;
     uint64_t opening_ends_ns; /* This is 0 after all shards have been tried. */
-    uint64_t warn_ns, keep_ns;
+    uint64_t opened_ns, warn_ns, keep_ns;
     bool is_pumping, is_stopped;
     cake_deferred_t pump;
     part_t parts[];
@@ -250,7 +252,7 @@ static void fail(part_t *part, int err, const char *message)
         cake__log(feed->store->log, CAKE_LOG_WARN, "a watch is waiting for %s",
                   message != NULL ? message : cake__shard_say(shard_of(part), text, "%s", cake_strerror(err)));
     }
-    part->is_due = false;
+    part->is_due = part->is_confirming = false;
     part->renew_ns = 0;
     end_start(part);
     end_batch(part);
@@ -284,11 +286,17 @@ static void report_event(part_t *part, cake_shard_event_kind_t kind, const cake_
     options->on_shard_event(options->arg, &event, part->fingerprint);
 }
 
-/* Runs when the watcher of single shards has all changes of the shard. A busy shard reports its progress rarely. */
+/* Runs when the watcher of single shards has all changes of the shard. A busy shard reports its progress rarely.
+ * Any voter may send the documents, but it may lag, so a shard with a quorum has caught up only after a further fetch. */
 static void report_progress(part_t *part)
 {
     cake_env_t *env = part->feed->store->env;
-    if (!part->is_caught_up) {
+    const cake__store_shard_t *shard = shard_of(part);
+    const bool has_quorum = cake__shard_suffices(shard, CAKE_QUORUM, cake__shard_live_members(shard));
+    part->is_confirming = !part->is_caught_up && !part->is_confirming && has_quorum;
+    if (part->is_confirming) {
+        make_due(part);
+    } else if (!part->is_caught_up) {
         report_event(part, CAKE_WATCH_CAUGHT_UP, NULL);
     } else if (part->has_progress && part->fingerprint != 0 && cake__now_ns(env) >= part->progress_ns) {
         part->progress_ns = cake__deadline_ns(env, RENEW_MS);
@@ -401,7 +409,8 @@ static int send_fetch(part_t *part, unsigned flags, cake__forward_fn done)
                                              .timeout_ms = TIMEOUTS * timeout_ms,
                                              .is_repeatable = true,
                                              .patience_ms = timeout_ms / 2 + 1,
-                                             .preferred = part->voter};
+                                             .preferred = part->voter,
+                                             .quorum_ns = part->is_confirming ? feed->opened_ns : 0};
     const int err = out.err != 0 ? out.err : cake__shard_forward(shard_of(part), &request, done, part);
     cake__buf_free(&out);
     feed->in_flight += err == 0;
@@ -690,6 +699,7 @@ int cake__feed_open(cake__sharded_t *keyspace, const cake__feed_options_t *optio
                            .options = *options,
                            .id = cake__draw_u64(store->env),
                            .count = count,
+                           .opened_ns = cake__now_ns(store->env),
                            .opening_ends_ns = cake__deadline_ns(store->env, store->options.timeout_ms),
                            .pump = CAKE_DEFERRED_INIT(pump, feed)};
     cake__list_init(&feed->link);

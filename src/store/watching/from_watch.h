@@ -9,11 +9,10 @@
 #define CAKE__FETCH_RECORDS 256u
 
 typedef struct {
-    size_t index; /* in the round */
-    cake_dot_t dot;
+    size_t index;         /* in the round */
+    cake_record_t record; /* The row has this record, which may be later than that of the round. */
     size_t key_at, key_len, value_at, value_len;
-    cake_hlc_t hlc;
-    bool is_tombstone, expires;
+    bool expires;
 } cake__fetched_t;
 
 /* In this order, but a watch that was live falls behind again. The first two: it resumes from a position. */
@@ -47,6 +46,13 @@ typedef struct cake__from_watch {
     size_t expired_at;
     cake__round_t round; /* live: of the commit that is being told */
 
+    uint64_t round_count;    /* This many rounds have begun. */
+    uint64_t complete_round; /* This is the number of the latest round without gaps, or 0. */
+    struct {
+        uint64_t sweeps; /* The mark first waits until this many sweeps of the keyspace have ended. */
+        uint64_t round;  /* It then waits for a complete round with at least this number, unless the number is 0. */
+    } mark;
+
     cake__fetched_t *rows; /* This block also holds the ids. It is NULL while the watch rests. */
     size_t row_count, row_at, fetch_from, fetch_count; /* fetch_count 0: nothing is fetched */
     bool is_fetch_cut;
@@ -65,6 +71,7 @@ typedef struct cake__from_watch {
         bool holds_purges;  /* The reader may have to resume from an earlier position. */
         size_t bytes;       /* The watch falls behind at a larger commit, and fetches this much at a time. */
         bool never_replays; /* After a reset, the watch continues where it was, or else at `since`. */
+        bool finds_deletes; /* The reader finds missed deletes itself, so a reset keeps a usable position. */
         cake_hlc_t since;
     } owner;
 } cake__from_watch_t;
@@ -80,6 +87,12 @@ void cake__from_watch_wake(cake__from_watch_t *watch); /* The pump runs at the e
 void cake__from_watch_free(cake__from_watch_t *watch);
 int cake__from_watch_read_given(cake__from_watch_t *watch);
 
+/* ---- resume.c ---------------------------------------------------------------------------------------------------- */
+
+/* Returns whether a resumed watch may have missed a delete whose tombstone is gone. This node must already have all
+ * changes that the position knows. */
+bool cake__from_watch_has_missed(const cake__from_watch_t *watch);
+
 /* Appends nothing if the watch of a relay starts at a timestamp, and has not begun its first round. */
 void cake__from_watch_position(const cake__from_watch_t *watch, cake__buf_t *out);
 
@@ -87,6 +100,19 @@ void cake__from_watch_position(const cake__from_watch_t *watch, cake__buf_t *out
  * can prove that it has missed no expiry. The result is 0 if that proof is unnecessary or impossible. The callback of a
  * watch must not call this function. */
 uint64_t cake__from_watch_fingerprint(const cake__from_watch_t *watch);
+
+/* ---- mark.c ------------------------------------------------------------------------------------------------------ */
+
+/* Sets the *mark* of the watch to the present content of the local copy. A reset requires a new mark. */
+void cake__from_watch_mark(cake__from_watch_t *watch);
+
+/* Returns whether the reader has every document at least as new as it was at the mark. Only expiries may be missing.
+ * Not every step toward the mark runs the owner's step, so the owner also polls. The callback of a watch must not call
+ * this function. */
+bool cake__from_watch_has_passed_mark(cake__from_watch_t *watch);
+
+/* Returns whether the rounds should report the later version of a document that has changed again. */
+bool cake__from_watch_must_close_gaps(const cake__from_watch_t *watch);
 
 /* ---- watch_calls.c ----------------------------------------------------------------------------------------------- */
 

@@ -484,6 +484,14 @@ int cake__position_take(const cake__held_t *keyspace, cake_slice_t bytes, cake__
     return err;
 }
 
+bool cake__position_is_anew(cake_slice_t bytes)
+{
+    cake__reader_t reader = cake__reader(bytes.data, bytes.len);
+    const uint8_t version = cake__get_u8(&reader);
+    (void)cake__get_u32(&reader);
+    return version == VERSION_SHORT && cake__get_u8(&reader) == IS_ANEW;
+}
+
 void cake_position_free(cake_position_t *position)
 {
     cake__free(&cake__libc_alloc, position->data);

@@ -32,6 +32,7 @@ void cake__round_free(cake__round_t *round, const cake_alloc_t *alloc)
 void cake__round_end(cake__round_t *round)
 {
     round->has_target = round->has_old_tombstones = round->is_gathered = false;
+    round->has_overwrites = round->has_gaps = round->has_later_dots = false;
     round->told = (cake_record_t){0};
     round->count = round->at = 0;
 }
@@ -145,6 +146,7 @@ int cake__round_gather(cake__round_t *round, cake_orswot_t *set, const cake_allo
     if (!round->has_target)
         round->has_old_tombstones = cake__orswot_has_old_tombstones(set);
     round->has_target = true;
+    round->has_gaps |= round->has_overwrites;
     round->count = round->at = 0;
     round->is_gathered = round->is_cut = false;
     for (cake_orswot_cursor_t cursor = {{0}}; cake__orswot_unseen(set, &round->seen, &cursor, &first, 1) == 1;) {

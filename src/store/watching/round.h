@@ -18,6 +18,9 @@ typedef struct cake__round {
     size_t count, at;         /* records; how many of them are told */
     bool is_gathered, is_cut; /* the records are there; there were more than fit */
     bool has_old_tombstones;  /* it has some that G of the target counts as dropped already */
+    bool has_overwrites;      /* A commit may have replaced a record of the round since it began. */
+    bool has_gaps;            /* The round may have omitted a document, because that document has changed again. */
+    bool has_later_dots;      /* The round has reported changes beyond its target, and has added them to `seen`. */
 } cake__round_t;
 
 void cake__round_init(cake__round_t *round, const cake_alloc_t *alloc);

@@ -14,6 +14,7 @@
 #include "store/watching/shard_watch.h"
 
 #include "store/documents/keyspace.h"
+#include "store/replicas/peers.h"
 #include "store/sharding/erase.h"
 #include "store/sharding/poll.h"
 #include "store/watching/feed.h"
@@ -24,6 +25,7 @@
 #define TURNS_MAX    8u
 #define TURN_CHANGES 8192u        /* A turn ends after this many changes. */
 #define FETCH_BYTES  (256u << 10) /* A source reads this much at a time. */
+#define CHECK_MS     100u         /* A part that has not caught up checks again after this time. */
 #define HEAD_BYTES   23u          /* The inner position follows this many bytes. */
 
 typedef struct shard_watch shard_watch_t;
@@ -39,12 +41,13 @@ typedef struct {
     /* The reader has this inner position. The buffer is empty while the part has a source. */
     cake__buf_t given;
     uint64_t created, fingerprint; /* These members belong to the reader's state and to the given position. */
-    cake__context_t awaited;       /* With is_awaiting, the part has caught up when it has reported these writes. */
+    uint64_t started_ns;           /* The part has caught up when it has reported the writes from before this time. */
     unsigned turn_changes;
     bool is_known; /* The reader has state of the shard, or will have it after the owed events. */
     bool has_turn, is_awaiting, is_caught_up;
     bool lacks_fingerprint; /* The last position that the reader has received has no fingerprint. */
     cake_deferred_t step;
+    cake_timer_t timer;
 } part_t;
 
 struct shard_watch {
@@ -196,7 +199,7 @@ static void start_over(part_t *part)
 {
     part->owed &= ~(bit_of(CAKE_WATCH_CAUGHT_UP) | bit_of(CAKE_WATCH_PROGRESS));
     part->is_caught_up = part->is_awaiting = false;
-    cake__context_free(&part->awaited);
+    part->started_ns = cake__now_ns(part->watch->store->env);
 }
 
 /* A reader with a backlog must learn of a lost shard soon, so a source that has a turn yields to the owed events. */
@@ -224,21 +227,39 @@ static void on_change(void *arg, const cake_change_t *given)
         pump_later(part->watch);
 }
 
-/* A source under steady writes may never become live, so the part awaits the writes of one moment. */
+/* Without a quorum, the copy of an unsharded keyspace counts as current when it has the writes of all live replicas. As
+ * in a shard (poll.h), a node that hears nobody may be the one that is cut off. */
+static bool has_earlier_writes(const part_t *part)
+{
+    cake_store_t *store = part->watch->store;
+    if (part->shard != NULL)
+        return !cake__shard_lags(part->shard, part->started_ns);
+    unsigned replicas = 1, live = 0, heard = 0;
+    CAKE_LIST_FOR_EACH(link, &store->peers->all)
+    {
+        cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
+        const bool is_live = cake__peer_has_vote(peer) && cake__peer_is_there(peer);
+        replicas += cake__peer_has_vote(peer);
+        live += is_live;
+        heard += is_live && cake__peer_catch_up(peer, part->started_ns);
+    }
+    return 2 * (heard + 1) > replicas || (heard > 0 && heard == live);
+}
+
 static void check_caught_up(part_t *part)
 {
-    const cake__from_watch_t *source = part->source;
+    cake__from_watch_t *source = part->source;
     if (part->is_caught_up || source->state <= CAKE__WATCH_RESUMED || source->is_lost)
         return;
-    if (!part->is_awaiting && (part->shard == NULL || !cake__shard_is_behind(part->shard)))
-        part->is_awaiting = cake__context_copy(&part->awaited, cake__keyspace_context(source->keyspace)) == 0;
-    const bool has_all = source->state == CAKE__WATCH_LIVE ||
-                         (source->expired.len == 0 && cake__context_covers(&source->round.seen, &part->awaited));
-    if (!part->is_awaiting || !has_all)
-        return;
-    part->is_caught_up = true;
-    cake__context_free(&part->awaited);
-    owe(part, CAKE_WATCH_CAUGHT_UP);
+    if (!part->is_awaiting && has_earlier_writes(part)) {
+        part->is_awaiting = true;
+        cake__from_watch_mark(source);
+    }
+    part->is_caught_up = part->is_awaiting && cake__from_watch_has_passed_mark(source);
+    if (part->is_caught_up)
+        owe(part, CAKE_WATCH_CAUGHT_UP);
+    else
+        cake__timer_arm_ms(part->watch->store->env, &part->timer, CHECK_MS);
 }
 
 /* Runs after each turn of the source. */
@@ -246,6 +267,8 @@ static void step(void *arg)
 {
     part_t *part = arg;
     shard_watch_t *watch = part->watch;
+    if (watch->store->state != CAKE__STORE_RUNNING)
+        return;
     check_caught_up(part);
     if (part->source->state != CAKE__WATCH_BEHIND && cake__list_is_linked(&part->turn_link)) {
         end_turn(part);
@@ -264,6 +287,7 @@ static void close_source(part_t *part)
     part->source->base.stop(&part->source->base);
     part->source = NULL;
     env->ops->defer_cancel(env, &part->step);
+    env->ops->timer_cancel(env, &part->timer);
     if (part->shard != NULL)
         cake__shard_unpin(part->shard);
     end_turn(part);
@@ -284,8 +308,11 @@ static int open_source(part_t *part, cake__store_shard_t *shard)
     part->source->owner.credit = credit_of;
     part->source->owner.bytes = FETCH_BYTES;
     part->shard = shard;
-    if (shard != NULL)
+    part->started_ns = cake__now_ns(watch->store->env);
+    if (shard != NULL) {
         cake__shard_retain(shard);
+        cake__polls_hasten(watch->store);
+    }
     part->created = shard != NULL ? shard->keyspace->definition.created : 0;
     cake__buf_free(&part->given);
     if (!part->is_known && watch->only_local)
@@ -328,7 +355,7 @@ static part_t *part_at(shard_watch_t *watch, unsigned index)
     *part = (part_t){.watch = watch, .index = index, .given.alloc = alloc, .step = CAKE_DEFERRED_INIT(step, part)};
     cake__list_init(&part->turn_link);
     cake__list_init(&part->owing_link);
-    cake__context_init(&part->awaited, alloc);
+    part->timer = CAKE_TIMER_INIT(step, part);
     watch->parts[index] = part;
     return part;
 }
@@ -494,7 +521,6 @@ void cake__shard_watches_tick(cake_store_t *store)
             part_t *part = watch->parts[i];
             if (part == NULL || part->source == NULL)
                 continue;
-            check_caught_up(part);
             if (part->is_caught_up && part->owed == 0 && part->lacks_fingerprint &&
                 cake__from_watch_fingerprint(part->source) != 0)
                 owe(part, CAKE_WATCH_PROGRESS);
@@ -515,7 +541,7 @@ static void free_watch(shard_watch_t *watch)
             continue;
         store->env->ops->defer_cancel(store->env, &part->step);
         cake__buf_free(&part->given);
-        cake__context_free(&part->awaited);
+        store->env->ops->timer_cancel(store->env, &part->timer);
         cake__free(store->alloc, part);
     }
     store->env->ops->defer_cancel(store->env, &watch->pump);

@@ -37,7 +37,6 @@
 #define FETCH_BYTES     (4u << 20)
 #define HOLD_MS         60000u   /* A watch waits this long for its node, and has stalled after this time. */
 #define HOLD_TOMBSTONES 1000000u /* Purges stop waiting when a keyspace has this many tombstones on this node. */
-#define UNSEEN_MAX      8192u    /* A fingerprint is not compared after this many further writes. */
 #define RETRY_MS        1000u
 #define UNREAD_MS       5000u /* after that a position is given up that this node can't understand */
 #define REST_MS         1000u /* without credit for so long, a watch keeps no documents at hand */
@@ -66,59 +65,6 @@ void cake__from_watch_free(cake__from_watch_t *watch)
 }
 
 /* ---- rounds -------------------------------------------------------------------------------------------------------*/
-
-/* Even, and another one after each loss. */
-static uint64_t losses_tag(const cake__held_t *keyspace)
-{
-    return cake__mix64(keyspace->store->actor ^ cake__mix64(keyspace->losses)) & ~UINT64_C(1);
-}
-
-/* A keyspace drop hides documents before it has removed them from the fingerprint. */
-static uint64_t live_fingerprint(const cake__held_t *keyspace)
-{
-    return cake__orswot_cleared_below(keyspace->set) != 0 ? 0 : cake_orswot_fingerprint(keyspace->set) + 1;
-}
-
-uint64_t cake__from_watch_fingerprint(const cake__from_watch_t *watch)
-{
-    cake__held_t *keyspace = watch->keyspace;
-    CAKE_ASSERT(!watch->is_telling);
-    const bool has_told_all = watch->state == CAKE__WATCH_LIVE && cake__list_is_empty(&keyspace->key_reads);
-    return has_told_all && keyspace->has_deadlines ? live_fingerprint(keyspace) : 0;
-}
-
-/* Returns whether the reader has exactly the live documents of this copy, apart from the writes that it has not seen.
- * Any document of the reader that has expired, or was deleted or replaced, makes the fingerprints differ. */
-static bool has_same_documents(const cake__from_watch_t *watch)
-{
-    uint64_t fingerprint = live_fingerprint(watch->keyspace);
-    cake_orswot_cursor_t cursor = {{0}};
-    cake_record_t record;
-    if (watch->fingerprint == 0 || fingerprint == 0 || watch->round.has_target)
-        return false;
-    for (unsigned i = 0; i < UNSEEN_MAX; i++) {
-        if (cake__orswot_unseen(watch->keyspace->set, &watch->round.seen, &cursor, &record, 1) == 0)
-            return fingerprint == watch->fingerprint;
-        fingerprint -= record.is_tombstone ? 0 : cake__fingerprint_of(cake__id_pair(&record.id), record.dot);
-    }
-    return false;
-}
-
-/* Returns whether a resumed watch may have missed a delete whose tombstone is gone. This node must already have all
- * changes that the position knows. An odd tag means that G of the target does not show what has been dropped since. */
-static bool has_missed(const cake__from_watch_t *watch)
-{
-    const cake__summary_t *now = cake__orswot_summary(watch->keyspace->set);
-    if (cake__round_knows_nothing(&watch->round) || (watch->tag & ~UINT64_C(1)) == losses_tag(watch->keyspace))
-        return false;
-    if (watch->keyspace->has_deadlines || watch->has_deadlines)
-        return !has_same_documents(watch);
-    bool has_dropped = watch->dropped_hash != 0
-                           ? watch->dropped_hash != cake__dropped_hash(now)
-                           : watch->round.has_target && cake__has_dropped_since(now, &watch->round.target);
-    bool may_have = !watch->round.has_target || (watch->tag & 1) != 0 || has_dropped;
-    return may_have && !cake__dropped_is_covered(&now->context, &now->dropped, &watch->round.seen);
-}
 
 static void end_round(cake__from_watch_t *watch)
 {
@@ -149,7 +95,8 @@ static void log_reset(const cake__from_watch_t *watch)
 {
     const cake__held_t *keyspace = watch->keyspace;
     cake_store_t *store = keyspace->store;
-    if (watch->owner.never_replays || cake__now_ns(store->env) < store->watching->reset_log_ns)
+    if (watch->owner.never_replays || watch->owner.finds_deletes ||
+        cake__now_ns(store->env) < store->watching->reset_log_ns)
         return;
     store->watching->reset_log_ns = cake__deadline_ns(store->env, RESET_LOG_MS);
     char text[CAKE__SHARD_TEXT_MAX];
@@ -160,11 +107,12 @@ static void log_reset(const cake__from_watch_t *watch)
         cake__log(store->log, CAKE_LOG_INFO, "keyspace %s: %s", keyspace->name, event);
 }
 
-static void reset(cake__from_watch_t *watch)
+/* If the watch continues where it was, the reader keeps its documents. */
+static void reset(cake__from_watch_t *watch, bool continues)
 {
     log_reset(watch);
     const cake_change_t change = {.keyspace = watch->keyspace->name, .is_reset = true};
-    if (!watch->owner.never_replays || cake__round_knows_nothing(&watch->round)) {
+    if (!continues || cake__round_knows_nothing(&watch->round)) {
         cake__context_free(&watch->round.seen);
         cake__context_init(&watch->round.seen, watch->keyspace->store->alloc);
         end_round(watch);
@@ -175,6 +123,7 @@ static void reset(cake__from_watch_t *watch)
     watch->expired_at = 0;
     watch->is_lost = false;
     watch->state = CAKE__WATCH_BEHIND;
+    watch->complete_round = watch->mark.round = 0;
     tell(watch, &change);
 }
 
@@ -193,8 +142,7 @@ static int on_row(void *arg, const cake_row_t *row)
         index++;
     if (index == watch->fetch_count)
         return CAKE_ECORRUPT; /* not in the order of ids */
-    *fetched = (cake__fetched_t){.index = watch->fetch_from + index, .dot = cake__row_record(row).dot, .hlc = row->hlc};
-    fetched->is_tombstone = row->is_tombstone;
+    *fetched = (cake__fetched_t){.index = watch->fetch_from + index, .record = cake__row_record(row)};
     fetched->expires = cake__row_value(row).expires;
     fetched->key_at = watch->bytes.len;
     fetched->key_len = row->key.len;
@@ -273,6 +221,22 @@ static void fetch(cake__from_watch_t *watch)
     store->env->ops->lane_submit(lane, &watch->work);
 }
 
+/* Counts the later change of a row as seen, so that it can stand in for the change of the round. */
+static bool take_later_change(cake__from_watch_t *watch, const cake__fetched_t *row)
+{
+    const bool may_take = cake__from_watch_must_close_gaps(watch) && !cake__id_clears(&row->record.id) &&
+                          cake__context_contains(cake__keyspace_context(watch->keyspace), row->record.dot) &&
+                          cake__version_hlc(&row->record) >= cake__orswot_cleared_below(watch->keyspace->set);
+    cake_record_t now; /* The end of a document that was not seen is left to a later round, and is not queued. */
+    const bool has_ended =
+        !row->record.is_tombstone && (!cake_orswot_get(watch->keyspace->set, &row->record.id, &now) ||
+                                      (now.is_tombstone && cake__dot_equal(now.dot, row->record.dot)));
+    if (!may_take || has_ended || cake__context_add(&watch->round.seen, row->record.dot) != 0)
+        return false;
+    watch->round.has_later_dots = true;
+    return true;
+}
+
 /* A row that is newer than its record belongs to a later round, or to the commit that is under way: it is passed over.
  * A row that has gone was either dropped, which g shows at the end of the round, or erased by a repair (is_lost). If a
  * wipe has taken its value since, the deletion is reported between rounds. */
@@ -286,13 +250,18 @@ static void tell_rows(cake__from_watch_t *watch)
         const cake__value_t value = {.key = cake__slice(watch->bytes.data + row->key_at, row->key_len),
                                      .value = cake__slice(watch->bytes.data + row->value_at, row->value_len),
                                      .expires = row->expires};
-        bool is_wiped = !record->is_tombstone && (row->is_tombstone || cake__value_expires_ms(&value) == CAKE__GONE_MS);
-        if (!cake__dot_equal(row->dot, record->dot) || cake__id_clears(&record->id) || is_wiped)
+        if (!cake__dot_equal(row->record.dot, record->dot) && take_later_change(watch, row))
+            record = &row->record;
+        bool is_wiped =
+            !record->is_tombstone && (row->record.is_tombstone || cake__value_expires_ms(&value) == CAKE__GONE_MS);
+        const bool is_omitted = !cake__dot_equal(row->record.dot, record->dot) || is_wiped;
+        watch->round.has_gaps |= is_omitted;
+        if (is_omitted || cake__id_clears(&record->id))
             continue;
         cake_change_t change = cake__change_of(watch->keyspace, record, &value);
         change.is_local = false;
         /* its row stays as it was (expiry.h, clearing.h) */
-        change.is_expired = record->is_tombstone && !row->is_tombstone &&
+        change.is_expired = record->is_tombstone && !row->record.is_tombstone &&
                             cake__version_hlc(record) >= cake__orswot_cleared_below(watch->keyspace->set);
         watch->credit--;
         tell(watch, &change);
@@ -369,7 +338,7 @@ static void take_over(cake__from_watch_t *watch, cake__read_position_t *position
     cake__context_swap(&watch->round.seen, &position->seen);
     cake__summary_free(&watch->round.target);
     watch->round.target = position->target;
-    watch->round.has_target = position->has_target;
+    watch->round.has_target = watch->round.has_overwrites = position->has_target;
     watch->round.told = position->told;
     watch->tag = position->tag;
     watch->has_deadlines = position->has_deadlines;
@@ -411,9 +380,10 @@ static int check_position(cake__from_watch_t *watch)
     if (err == CAKE_ENOMEM)
         return err;
     watch->is_lost |= err != 0;
+    const bool is_usable = watch->state != CAKE__WATCH_UNREAD && !is_ahead(watch);
     if (watch->is_lost || is_ahead_for_good(watch) ||
-        (watch->state == CAKE__WATCH_RESUMED && !is_ahead(watch) && has_missed(watch)))
-        reset(watch);
+        (watch->state == CAKE__WATCH_RESUMED && is_usable && cake__from_watch_has_missed(watch)))
+        reset(watch, watch->owner.never_replays || (watch->owner.finds_deletes && is_usable));
     return watch->is_stopped || watch->state != CAKE__WATCH_RESUMED || is_ahead(watch) ? 0 : end_resuming(watch);
 }
 
@@ -428,11 +398,14 @@ static int begin_round(cake__from_watch_t *watch)
         err = cake__context_join(&watch->round.seen, &watch->round.target.context);
         if (err != 0)
             return err;
+        watch->complete_round = watch->round.has_gaps ? watch->complete_round : watch->round_count;
         end_round(watch);
     }
+    watch->round_count += !watch->round.has_target;
     if (watch->round.has_target || !cake__context_covers(&watch->round.seen, now))
         return cake__round_gather(&watch->round, watch->keyspace->set, watch->keyspace->store->alloc);
     watch->state = CAKE__WATCH_LIVE;
+    watch->complete_round = watch->round_count;
     cake__context_free(&watch->round.seen);
     cake__round_rest(&watch->round, watch->keyspace->store->alloc);
     drop_fetched(watch);
@@ -479,7 +452,7 @@ static void pump_hidden(cake__from_watch_t *watch)
     if (cake__from_watch_follow_shards(watch) != 0)
         try_again_later(watch);
     else if (watch->feed == NULL && cake__from_watch_has_reported(watch))
-        reset(watch);
+        reset(watch, false);
 }
 
 void cake__from_watch_pump(void *arg)
@@ -614,8 +587,10 @@ void cake__watches_commit(cake__held_t *keyspace)
         return;
     const cake__staged_t *puts = cake__change_puts(keyspace->change, &put_count);
     const cake__staged_t **told = cake__malloc(alloc, put_count * sizeof(const cake__staged_t *));
-    for (size_t i = 0; told != NULL && i < put_count; i++) {
-        if (cake__is_to_tell(&puts[i]))
+    bool overwrites = false;
+    for (size_t i = 0; i < put_count; i++) {
+        overwrites |= !puts[i].is_new;
+        if (told != NULL && cake__is_to_tell(&puts[i]))
             told[count++] = &puts[i];
     }
     if (told != NULL && count > 1)
@@ -631,6 +606,7 @@ void cake__watches_commit(cake__held_t *keyspace)
         else
             cake__from_watch_wake(watch);
         watch->is_lost |= is_killing;
+        watch->round.has_overwrites |= overwrites && watch->round.has_target;
         if (watch->is_stopped && !watch->is_fetching)
             cake__from_watch_free(watch);
     }
@@ -737,45 +713,4 @@ void cake__keyspace_watches_free(cake__held_t *keyspace)
 {
     CAKE_LIST_FOR_EACH_SAFE(link, &keyspace->watches)
     cake__from_watch_free(CAKE_CONTAINER_OF(link, cake__from_watch_t, link));
-}
-
-/* ---- positions ----------------------------------------------------------------------------------------------------*/
-
-/* Returns whether the current commit or round has been reported completely. */
-static bool is_told(const cake__from_watch_t *watch)
-{
-    bool is_whole =
-        watch->state == CAKE__WATCH_LIVE || (watch->round.is_gathered && !watch->round.is_cut && !watch->is_lost);
-    return is_whole && watch->round.at == watch->round.count;
-}
-
-/* A round that has been reported completely counts as seen. A reader that reconnects therefore misses nothing, even if
- * tombstones of that round have been dropped. */
-void cake__from_watch_position(const cake__from_watch_t *watch, cake__buf_t *out)
-{
-    const cake__held_t *keyspace = watch->keyspace;
-    const cake__summary_t *round = watch->round.has_target ? &watch->round.target : NULL;
-    cake__read_position_t position = {.seen = watch->state == CAKE__WATCH_LIVE ? *cake__keyspace_context(keyspace)
-                                                                               : watch->round.seen}; /* borrowed */
-    position.is_anew = watch->is_lost; /* the reader leaves before it hears of that */
-    if (watch->state <= CAKE__WATCH_RESUMED && !watch->is_lost) {
-        cake__put_bytes(out, watch->given.data, watch->given.len);
-        return;
-    }
-    if (watch->state == CAKE__WATCH_BEHIND && round == NULL && watch->round.told.hlc != 0)
-        return;
-    if (watch->tells_commit)
-        round = cake__change_summary(keyspace->change);
-    bool has_untold = watch->expired.len > 0 || watch->is_next;
-    position.tag = losses_tag(keyspace) ^ (has_untold ? 2 : 0);
-    if (round != NULL && is_told(watch)) {
-        position.seen = round->context;
-    } else if (round != NULL) {
-        position.has_target = true;
-        position.target = *round;
-        position.told = watch->round.told;
-        position.dropped_hash = watch->dropped_hash;
-        position.tag |= watch->round.has_old_tombstones;
-    }
-    cake__position_put(keyspace, &position, watch->last, out);
 }
