@@ -219,6 +219,9 @@ typedef struct cake_env_ops {
      *   CAKE_ENOMEM, or CAKE_EBUSY if the process has no file descriptor left. */
     int (*listen_unix)(cake_env_t *env, const char *path, unsigned mode, cake_listener_t *sibling,
                        cake_accept_fn accept, void *arg, cake_listener_t **out);
+
+    /* Version 9: returns the number of cores that the process may use. Any thread may call it. */
+    unsigned (*usable_cores)(cake_env_t *env);
 } cake_env_ops_t;
 
 /* Implementations begin with this. */

@@ -19,7 +19,7 @@ typedef struct cake_uv_options {
 
 /* Starts the loop thread. options may be NULL. CAKE_ENOMEM, CAKE_EINTERNAL (no thread or no loop could be made). End it
  * with (*out)->ops->close(*out), from any thread except the loop's. */
-CAKE_API int cake_uv_env_new(const cake_uv_options_t *options, cake_env_t **out) CAKE_SYMBOL("cake_uv_env_new_0_2");
+CAKE_API int cake_uv_env_new(const cake_uv_options_t *options, cake_env_t **out) CAKE_SYMBOL("cake_uv_env_new_0_6");
 
 #ifdef __cplusplus
 }

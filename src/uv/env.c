@@ -264,8 +264,13 @@ static void close_env(cake_env_t *base)
     free_env(env);
 }
 
+static unsigned usable_cores(cake_env_t *env)
+{
+    return uv_available_parallelism();
+}
+
 static const cake_env_ops_t uv_ops = {
-    .version = 8,
+    .version = 9,
     .now_ns = now_ns,
     .wall_ms = wall_ms,
     .random = fill_random,
@@ -310,6 +315,7 @@ static const cake_env_ops_t uv_ops = {
     .tls_open_public = cake__tls_open_public,
     .listener_offload = cake__uv_listener_offload,
     .listen_unix = cake__uv_listen_unix,
+    .usable_cores = usable_cores,
 };
 
 int cake_uv_env_new(const cake_uv_options_t *given, cake_env_t **out)
@@ -357,18 +363,30 @@ int cake_uv_env_new(const cake_uv_options_t *given, cake_env_t **out)
     return 0;
 }
 
-/* For programs that were built for 0.1. Some copy the functions of an environment, to put others in their place: such a
- * copy ends before `is_here`. */
-CAKE_API int cake__uv_env_new_0_1(const cake_uv_options_t *options, cake_env_t **out) CAKE_SYMBOL("cake_uv_env_new");
-
-int cake__uv_env_new_0_1(const cake_uv_options_t *options, cake_env_t **out)
+/* Some programs copy the functions of an environment, to put others in their place. The copy of an older program ends
+ * with the functions of its version. */
+static int new_older_env(const cake_uv_options_t *options, uint32_t version, cake_env_t **out)
 {
     int err = cake_uv_env_new(options, out);
     if (err != 0)
         return err;
     cake__uvenv_t *env = cake__uvenv(*out);
-    env->ops_0_1 = uv_ops;
-    env->ops_0_1.version = 4;
-    env->base.ops = &env->ops_0_1;
+    env->older_ops = uv_ops;
+    env->older_ops.version = version;
+    env->base.ops = &env->older_ops;
     return 0;
+}
+
+CAKE_API int cake__uv_env_new_0_1(const cake_uv_options_t *options, cake_env_t **out) CAKE_SYMBOL("cake_uv_env_new");
+CAKE_API int cake__uv_env_new_0_2(const cake_uv_options_t *options, cake_env_t **out)
+    CAKE_SYMBOL("cake_uv_env_new_0_2");
+
+int cake__uv_env_new_0_1(const cake_uv_options_t *options, cake_env_t **out)
+{
+    return new_older_env(options, 4, out);
+}
+
+int cake__uv_env_new_0_2(const cake_uv_options_t *options, cake_env_t **out)
+{
+    return new_older_env(options, 8, out);
 }

@@ -42,7 +42,7 @@ typedef struct cake__later {
 
 typedef struct cake__uvenv {
     cake_env_t base;
-    cake_env_ops_t ops_0_1; /* for programs that copy them, and know them as they were in 0.1 */
+    cake_env_ops_t older_ops; /* for programs that copy them, and know them as they were in an earlier release */
     uv_loop_t loop;
     uv_poll_t wake;       /* for posts and for the end: a pipe of ours, see wake_loop */
     uv_file wake_fds[2];  /* the end that is read, the end that is written */
