@@ -113,6 +113,7 @@ cake_layer(lmdb USES base storage disk LINKS cake::LMDB)
 cake_layer(segments USES base storage disk LINKS cake::XXHASH TESTS_USE sqlite lmdb)
 cake_layer(node HEADERS node tasks USES base env hlc gossip rpc LINKS cake::OPENSSL TESTS_USE simenv uv)
 cake_layer(store MODULES common documents replicas wire sending writing reading catching_up sharding syncing watching verifying
+           services HEADERS store services
            USES base env hlc gossip rpc node crdt storage LINKS cake::ZSTD cake::OPENSSL
            TESTS_USE simenv uv)
 
@@ -128,6 +129,7 @@ cake_module(store/catching_up SEES .. common documents replicas wire sending wri
 cake_module(store/sharding SEES .. common documents replicas wire writing reading catching_up)
 cake_module(store/syncing SEES .. common documents replicas reading catching_up sharding)
 cake_module(store/watching SEES .. common documents replicas wire reading sharding)
+cake_module(store/services SEES .. common documents replicas wire reading sharding watching)
 cake_module(store/verifying SEES .. common documents replicas wire sending reading catching_up sharding syncing)
 
 cake_layer(types MODULES encoding dataset engine api USES base env hlc crdt rpc node storage store

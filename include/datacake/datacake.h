@@ -17,6 +17,7 @@
 #include <datacake/registers.h>
 #include <datacake/rpc.h>
 #include <datacake/segments.h>
+#include <datacake/services.h>
 #include <datacake/shards.h>
 #include <datacake/storage.h>
 #include <datacake/store.h>

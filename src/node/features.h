@@ -60,7 +60,8 @@
  *                     reads users with the rule pipeline-order
  *   CLUSTER_TIME      exchanges the cluster time in envelopes (resp/modes/consistent/leader/shared_time.c)
  *   WAKEUPS           wakes up the requests that wait for locks (resp/modes/consistent/routing/wakeups.h)
- *   EXCLUSIVE_RUNS    keeps a unit open for the calls of a host (resp/modes/consistent/routing/exclusive_run.h) */
+ *   EXCLUSIVE_RUNS    keeps a unit open for the calls of a host (resp/modes/consistent/routing/exclusive_run.h)
+ *   SERVICES          answers the calls of shard services, and reports their states (store/services/services.h) */
 #define CAKE__FEATURES(X)                                                                                              \
     X(TELLS, 0, "versions")                                                                                            \
     X(SETTLES, 1, "settling")                                                                                          \
@@ -94,7 +95,8 @@
     X(SHARED_LOCKS, 44, "ordered pipelines across shards")                                                             \
     X(CLUSTER_TIME, 45, "one time for all shards")                                                                     \
     X(WAKEUPS, 46, "queues for locked keys")                                                                           \
-    X(EXCLUSIVE_RUNS, 47, "exclusive runs of scripts")
+    X(EXCLUSIVE_RUNS, 47, "exclusive runs of scripts")                                                                 \
+    X(SERVICES, 48, "shard services")
 
 typedef enum cake__feature {
 #define CAKE__FEATURE_ENUM(name, bit, text) CAKE__FEATURE_##name = (bit),

@@ -360,8 +360,10 @@ static uint64_t hash_inputs(const cake__placement_t *placement)
                            (host->report->capacity_bytes << 1 | host->report->is_full));
         hash =
             cake__mix64(cake__mix64(hash ^ host->report->stored_version) ^ round_bytes(host->report->room.free_bytes));
-        for (size_t i = 0; i < host->report->copy_count; i++)
-            hash += host->report->copies[i].is_outdated;
+        for (const cake__copy_report_t *copy = host->report->copies;
+             copy < host->report->copies + host->report->copy_count; copy++)
+            hash += copy->is_outdated + ((uint64_t)copy->services.has_service << 16) +
+                    ((uint64_t)copy->services.declines << 32);
     }
     return hash;
 }

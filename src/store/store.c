@@ -35,6 +35,7 @@
 #include "store/sending/distributor.h"
 #include "store/sending/origin.h"
 #include "store/sending/receive.h"
+#include "store/services/services.h"
 #include "store/verifying/repairs.h"
 #include "store/verifying/verify.h"
 #include "store/watching/watch.h"
@@ -80,6 +81,7 @@ typedef struct {
     cake__wants_t wants;
     cake__servings_t servings;
     cake__watching_t watching;
+    cake__services_t services;
     cake__repairs_t repairs;
     cake__ending_t ending;
     cake__retiring_mark_t retiring_mark;
@@ -211,6 +213,7 @@ static void stop(cake_store_t *store)
     for (size_t cursor = 0; (agent = cake__map_next(&store->agents, &cursor)) != NULL;)
         agent->stop(agent);
     cake__room_stop(store);
+    cake__services_stop(store);
     cake__watching_stop(store);
     cake__sharding_stop(store);
     cake__store_surveys_cancel(store);
@@ -269,7 +272,7 @@ int cake__store_admit_peers(cake_store_t *store)
         {"plan", cake__handle_plan, 0},         {"poll", cake__handle_poll, 0},
         {"sizes", cake__handle_sizes, 0},       {"survey", cake__handle_survey, 0},
         {"forward", cake__handle_forward, 0},   {"signal", cake__handle_signal, 0},
-        {"digest", cake__handle_digest, 0}};
+        {"digest", cake__handle_digest, 0},     {"query", cake__handle_query, 0}};
     const cake_rpc_service_t service = {CAKE__STORE_SERVICE, methods, CAKE_COUNT_OF(methods), store,
                                         on_service_removed};
     int err = cake__peers_start(store);
@@ -457,6 +460,7 @@ static void furnish(house_t *house)
     store->wants = &house->wants;
     store->servings = &house->servings;
     store->watching = &house->watching;
+    store->services = &house->services;
     store->repairs = &house->repairs;
     store->ending = &house->ending;
     store->joining->store = store;
@@ -514,6 +518,7 @@ static cake_store_t *make_store(cake_node_t *node, cake_storage_t *storage, cons
         return NULL;
     }
     cake__watching_init(store);
+    cake__services_init(store);
     store->lanes->count = lane_count;
     for (unsigned i = 0; i < lane_count; i++) {
         cake__commit_lane_t *lane = &store->lanes->all[i];

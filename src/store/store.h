@@ -20,6 +20,7 @@
  *   sharding      keyspaces whose shards are on only some of the nodes
  *   syncing       calls that wait until this node has caught up
  *   watching      changes from now on, or since a position
+ *   services      the states that programs derive from shards, and calls to them
  *   verifying     looking for damage
  *
  * Here: opening and closing, statistics, handles of one keyspace, and the interface for the Redis port (frontend.h).
@@ -139,6 +140,7 @@ struct cake_store {
     struct cake__wants *wants;
     struct cake__servings *servings;
     struct cake__watching *watching;
+    struct cake__services *services;
     struct cake__repairs *repairs;
     struct cake__store_sharding *sharding;
     struct cake__sharded *sharded; /* These are the sharded keyspaces of the plan. Access is atomic. */

@@ -323,14 +323,17 @@ static int assess(cake__assessment_t assessment)
     cake__health_check_store_reads(&assessment);
     cake__health_check_store(&assessment);
     cake__health_check_shards(&assessment);
+    cake__health_check_services(&assessment);
     cake__health_check_groups(&assessment);
     check_shard_port(&assessment);
     cake__health_check_port(&assessment);
     cake__health_check_registers(&assessment);
     cake__health_check_seeds(&assessment);
     cake__health_check_group_votes(&assessment);
-    if (!assessment.is_for_readiness)
+    if (!assessment.is_for_readiness) {
         cake__health_check_shard_survival(&assessment);
+        cake__health_check_service_survival(&assessment);
+    }
     cake__health_check_bootstrap_risk(&assessment);
     if (!assessment.is_for_readiness)
         cake__health_check_domains(&assessment);

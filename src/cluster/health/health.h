@@ -7,6 +7,7 @@
  *   registers.c   the registers                      votes.c     this node's votes in groups
  *   shards.c      the sharded keyspaces              domains.c   replicas that share a failure domain
  *   probe.h       asks the other nodes               port.h      the facts of the Redis port
+ *   services.c    the states of shard services
  *   expectations.c   the groups that wait for a replica of this node
  *
  * All functions run on the event loop thread. */
@@ -154,6 +155,10 @@ bool cake__health_peer_has_responded(const cake__assessment_t *assessment, const
 /* shards.c */
 void cake__health_check_shards(cake__assessment_t *assessment);
 void cake__health_check_shard_survival(cake__assessment_t *assessment);
+
+/* services.c */
+void cake__health_check_services(cake__assessment_t *assessment);
+void cake__health_check_service_survival(cake__assessment_t *assessment);
 
 /* registers.c */
 void cake__health_check_registers(cake__assessment_t *assessment);

@@ -6,6 +6,7 @@
 #include "register/link.h"
 #include "store/catching_up/pulse.h"
 #include "store/replicas/peers.h"
+#include "store/services/services.h"
 
 #include <stdio.h>
 
@@ -221,6 +222,28 @@ static void pulse(cake__probe_peer_t *peer, cake_store_t *store)
     cake__pulse_peer(replica);
 }
 
+static void on_service_probed(int err, const char *message, const cake_shard_answer_t *const *answers, size_t count,
+                              void *arg)
+{
+    cake__health_probe_t *probe = arg;
+    probe->unconfirmed_services -= err == 0;
+    if (err != 0)
+        snprintf(probe->service_cause, sizeof probe->service_cause, "%s", message);
+    end_call(probe);
+}
+
+/* The calls end before the probe is spent, so that the next probe inherits their cause. */
+static void probe_services(cake__health_probe_t *probe, cake_store_t *store, const cake__health_probe_t *previous)
+{
+    if (previous != NULL)
+        memcpy(probe->service_cause, previous->service_cause, sizeof probe->service_cause);
+    CAKE__SERVICES_FOR_EACH(service, store)
+    {
+        probe->unconfirmed_services++;
+        probe->call_count += cake__service_probe(service, TIMEOUT_MS - 2 * PAUSE_MS, on_service_probed, probe) == 0;
+    }
+}
+
 /* ---- Rounds ------------------------------------------------------------------------------------------------------ */
 
 /* Anyone can make a server probe, and its peers may be programs with thousands of groups. The probe therefore asks
@@ -277,6 +300,8 @@ cake__health_probe_t *cake__health_probe_start(cake_node_t *node, cake__probe_pu
                     add_replica(probe, group->replica, previous);
             }
         }
+        if (purpose == CAKE__PROBE_VOTERS && parts.store != NULL)
+            probe_services(probe, parts.store, previous);
         ask_peers(probe, parts);
     }
     cake__health_probe_release(previous);

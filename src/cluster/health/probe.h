@@ -1,8 +1,8 @@
 /* probe.h: one round of questions to the other nodes.
  *
  * Gossip needs seconds to notice that a node has failed or lost its disk. A reply to a call that began with the probe
- * proves that the node was still up afterward. The probe uses only calls that version 0.3.0 serves too: a pulse of the
- * store, a read of the registers, and an inspection of the groups.
+ * proves that the node was still up afterward. The probe sends a pulse of the store, a read of the registers, and an
+ * inspection of the groups, which version 0.3.0 serves too. A node with shard services also calls those services.
  *
  * All functions run on the event loop thread. */
 #ifndef CAKE_CLUSTER_HEALTH_PROBE_H
@@ -54,6 +54,8 @@ struct cake__health_probe {
     cake__map_t groups;                            /* Group ID -> cake__probe_group_t */
     char expecting_group[CAKE_GROUP_NAME_MAX + 1]; /* This group waits for this node, unless the name is empty. */
     char stuck_group[CAKE_GROUP_NAME_MAX + 1];     /* This group lists this node too, but has no majority. */
+    unsigned unconfirmed_services; /* Other nodes have not answered for the states of this many shard services. */
+    char service_cause[400];       /* This probe or the previous one has failed for this reason. It may be empty. */
     size_t peer_count;
     cake__probe_peer_t peers[]; /* The peers are the other members that were live when the probe began. */
 };

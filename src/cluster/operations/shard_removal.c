@@ -43,7 +43,7 @@ static bool has_free_quota(const cake__store_shard_t *shard, cake__members_t mem
 
 /* Returns the number of other nodes that keep the shard or could take it. */
 static unsigned count_hosts(cake__shard_drain_t *drain, const cake__cluster_parts_t *parts,
-                            const cake__store_survey_t *survey, const cake__store_shard_t *shard)
+                            const cake__store_survey_t *survey, const cake__store_shard_t *shard, bool needs_service)
 {
     const cake__members_t voters = cake__layout_voters(&shard->layout);
     const uint16_t node_id = drain->operation->request.node_id;
@@ -57,7 +57,8 @@ static unsigned count_hosts(cake__shard_drain_t *drain, const cake__cluster_part
     unsigned count = kept;
     for (size_t i = 0; i < survey->count && count < shard->keyspace->definition.replicas; i++) {
         const uint16_t id = survey->nodes[i].node_id;
-        if (id == node_id || (cake__layout_find(&shard->layout, id) & voters) != 0)
+        if (id == node_id || (cake__layout_find(&shard->layout, id) & voters) != 0 ||
+            (needs_service && !cake__survey_services(&survey->nodes[i], shard->keyspace->definition.first).has_service))
             continue;
         const cake__shard_host_t host =
             cake__shard_planner_host(parts->registers, survey, cake__peer_find(parts->store, id));
@@ -87,11 +88,14 @@ static void on_surveyed(const cake__store_survey_t *survey, void *arg)
         const cake__store_shard_t *shard = parts.store->sharding->shards[number];
         if ((cake__layout_find(&shard->layout, operation->request.node_id) & cake__layout_voters(&shard->layout)) == 0)
             continue;
-        const unsigned hosts = count_hosts(drain, &parts, survey, shard);
+        const unsigned hosts = count_hosts(drain, &parts, survey, shard, false);
         drain->has_quotas |=
             hosts < shard->keyspace->definition.replicas && shard->keyspace->definition.quota_count > 0;
         if (hosts < shard->keyspace->definition.replicas)
             cake__shard_tally_add(hosts == 0 ? &drain->orphaned : &drain->stranded, shard);
+        else if (cake__survey_services(cake__survey_node(survey, operation->request.node_id), number).has_states &&
+                 count_hosts(drain, &parts, survey, shard, true) < hosts)
+            cake__shard_tally_add(&drain->unserved, shard);
     }
 }
 
@@ -111,6 +115,13 @@ int cake__shard_drain_refuse(const cake__shard_drain_t *drain)
 {
     cake__operation_t *operation = drain->operation;
     const bool is_last = drain->orphaned.count > 0;
+    if (!is_last && drain->stranded.count == 0) {
+        (void)cake__operation_say(operation, 0,
+                                  "only nodes without the shard services of node %u can take %s; first start or add a "
+                                  "node with those services, or repeat with --confirm to continue with fewer states",
+                                  operation->request.node_id, cake__phrase_shards(&drain->unserved).text);
+        return cake__operation_ask_to_confirm(operation);
+    }
     char remedy[96] = "start or add a node";
     if (drain->has_quotas)
         (void)snprintf(remedy, sizeof remedy, "start or add a node in its data center, or run datacake keyspace alter");

@@ -12,6 +12,7 @@ typedef struct cake__shard_drain {
     uint64_t due_ns;              /* The next survey starts at this time. It is 0 before the first survey has ended. */
     cake__shard_tally_t stranded; /* No node can take the place of the draining node in these shards. */
     cake__shard_tally_t orphaned; /* These shards would have no replica at all. */
+    cake__shard_tally_t unserved; /* Only a node without the shard services can take these shards. */
     uint16_t full_node;           /* This node would take shards if it were not full. It may be 0. */
     bool has_quotas;              /* One of those shards has a replica count for each data center. */
 } cake__shard_drain_t;
@@ -22,7 +23,7 @@ bool cake__shard_drain_survey(cake__shard_drain_t *drain, cake__operation_t *ope
 /* Returns whether the drain cannot finish as it was requested. */
 static inline bool cake__shard_drain_is_blocked(const cake__shard_drain_t *drain, bool may_shrink)
 {
-    return drain->orphaned.count > 0 || (drain->stranded.count > 0 && !may_shrink);
+    return drain->orphaned.count > 0 || (drain->stranded.count + drain->unserved.count > 0 && !may_shrink);
 }
 
 /* Says why the drain is blocked, and returns the result of the operation. */

@@ -45,6 +45,8 @@
 
 #define AGAIN_MS   20u
 #define SLOW_PARTS 4u /* in the time-out: who has not answered after one of them may never do so */
+/* A reply to a barrier needs no disk, so asking further replicas early is cheap. */
+#define BARRIER_SLOW_MS 10u
 
 typedef struct {
     cake__read_at_t *read;
@@ -315,6 +317,8 @@ struct asked *cake__read_at_find_asked(const cake__read_at_t *read, uint16_t nod
 void cake__read_at_watch_slow(cake__read_at_t *read)
 {
     uint64_t part_ms = cake__max_u64(read->store->options.timeout_ms / SLOW_PARTS, 1);
+    if (cake__read_at_is_barrier(read) && !read->is_late)
+        part_ms = cake__min_u64(part_ms, BARRIER_SLOW_MS);
     cake__timer_arm_ms(read->store->env, &read->slow_timer, part_ms);
 }
 

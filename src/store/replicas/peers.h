@@ -13,6 +13,12 @@
 #define CAKE__ENDED_MAX 8u
 #define CAKE__MEET_MS   3000u /* a new member may still be opening its store, and counts for so long */
 
+/* The calls of shard services choose a replica by these numbers (services/call.c). */
+typedef struct cake__query_load {
+    uint64_t mean_ns, sampled_ns; /* This is the mean latency, and the time of its latest sample. */
+    uint32_t running;             /* This many requests of this node wait for the replica. */
+} cake__query_load_t;
+
 /* Another node. It is a replica once its store joins. Replicas are stored as meta "replica/ID". Invariants: queue_bytes
  * and queue_count are those of `queue`; equal_version and told_version begin at 0 with each run of the peer. */
 struct cake__peer {
@@ -35,6 +41,7 @@ struct cake__peer {
     uint32_t listed_registry; /* 0: what it had when it was last asked for that is not all here or wanted (settle.c) */
     cake__peer_settling_t settling;
     cake__peer_sharding_t sharding;
+    cake__query_load_t queries;
     bool is_exchanging; /* a registry call to it is under way */
     uint64_t exchanged_ns;
     uint64_t actor;                         /* of its present run; 0: not heard from since this store was opened */

@@ -82,14 +82,32 @@ static bool is_unfit(const cake__layout_t *layout, const host_t *newcomer)
     return newcomer->silent_ms > (layout->phase == CAKE__SHARD_JOINT ? 0 : CANCEL_AFTER_MS);
 }
 
+/* Returns whether the move takes working states of a shard service away. A repair never waits for their replacement,
+ * because the documents matter more. */
+static bool replaces_states(const cake__placement_t *placement, const cake__layout_t *layout)
+{
+    const cake__members_t current = cake__layout_with(layout, CAKE__MEMBER_CURRENT),
+                          leaving = current & ~intended(layout);
+    bool has_states = false;
+    for (unsigned i = 0; i < layout->count; i++)
+        has_states |=
+            cake__members_have(leaving, i) && services_on(placement, layout, host_at(placement, layout, i)).has_states;
+    return has_states && current == cake__layout_voters(layout) && (leaving & ~responsive(placement, layout, 0)) == 0 &&
+           cake__members_count(current) >= cake__members_count(intended(layout));
+}
+
 static bool advance_move(const cake__placement_t *placement, cake__layout_t *layout)
 {
     cake__members_t caught_up = 0;
     CAKE_ASSERT(layout->phase != CAKE__SHARD_STABLE && intended(layout) != 0);
+    const cake__members_t builders = replaces_states(placement, layout) ? newcomers(layout) : 0;
     for (unsigned i = 0; i < layout->count; i++) {
         const cake__copy_report_t *copy = copy_at(placement, layout, i);
-        caught_up |= copy != NULL && copy->is_caught_up ? 1u << i : 0;
-        if (cake__members_have(newcomers(layout), i) && is_unfit(layout, host_at(placement, layout, i))) {
+        const bool is_building =
+            cake__members_have(builders, i) && copy != NULL && copy->services.has_service && !copy->services.has_states;
+        caught_up |= copy != NULL && copy->is_caught_up && !is_building ? 1u << i : 0;
+        if ((is_building && copy->services.declines) ||
+            (cake__members_have(newcomers(layout), i) && is_unfit(layout, host_at(placement, layout, i)))) {
             end_move(layout, true);
             return true;
         }

@@ -97,6 +97,7 @@ typedef struct {
     const cake__planned_keyspace_t *keyspace; /* If this is NULL, the search ignores the quotas. */
     cake__shard_bulk_t bulk;                  /* If this is zeroed, the search ignores the disks. */
     bool is_forced;                           /* An operator or a lost disk requires the move. */
+    bool needs_service;                       /* The node must run a shard service on the keyspace. */
     host_t **crowded; /* Unless this is NULL, it receives a node that lacks only the room for the shard. */
 } search_t;
 
@@ -108,6 +109,12 @@ static unsigned count_in_zone(const search_t *search, const choice_t *choice, ui
     return count;
 }
 
+static bool builds_states(const host_t *host, const cake__planned_keyspace_t *keyspace)
+{
+    const cake__service_report_t services = cake__survey_services(host->report, keyspace->first);
+    return services.has_service && !services.declines;
+}
+
 static bool is_eligible(const search_t *search, const choice_t *choice, host_t *host)
 {
     const cake__layout_t *layout = search->layout;
@@ -116,6 +123,8 @@ static bool is_eligible(const search_t *search, const choice_t *choice, host_t *
         return false;
     if (search->keyspace != NULL &&
         count_in_zone(search, choice, host->zone) >= cake__keyspace_quota(search->keyspace, host->zone))
+        return false;
+    if (search->needs_service && !builds_states(host, search->keyspace))
         return false;
     const bool is_voter = (cake__layout_find(layout, host->node_id) & cake__layout_voters(layout)) != 0;
     const uint64_t bytes = is_voter ? 0 : bytes_left(search->placement, layout, &search->bulk, host);
@@ -335,6 +344,25 @@ static void keep_voters(const search_t *search, cake__host_intent_t intent, unsi
     }
 }
 
+/* A shard with states of a service prefers a node that can build them. It insists on such a node if it has all its
+ * replicas, and gives up those states in a drain that no operator has confirmed. */
+static host_t *find_successor(search_t *search, const choice_t *choice)
+{
+    const cake__layout_t *layout = search->layout;
+    const cake__members_t live = cake__layout_voters(layout) & responsive(search->placement, layout, 0);
+    bool insists = false;
+    for (unsigned i = 0; i < layout->count; i++) {
+        const host_t *host = host_at(search->placement, layout, i);
+        const cake__service_report_t services = services_on(search->placement, layout, host);
+        search->needs_service |= services.has_service;
+        insists |= cake__members_have(live, i) && services.has_states && host->intent == CAKE__HOST_LEAVES;
+    }
+    insists &= cake__members_count(live) >= search->keyspace->replicas;
+    host_t *target = search->needs_service ? find_target(search, choice) : NULL;
+    search->needs_service = false;
+    return target != NULL || insists ? target : find_target(search, choice);
+}
+
 /* A layout that is nearly full gets only some of its new replicas, and the rest in its next move. */
 static void add_targets(search_t *search, choice_t *choice)
 {
@@ -348,7 +376,7 @@ static void add_targets(search_t *search, choice_t *choice)
         host = host_at(search->placement, layout, i);
         search->is_forced |= layout->members[i].flags != 0 && host->intent != CAKE__HOST_STAYS && host->report != NULL;
     }
-    while (choice->count < search->keyspace->replicas && (host = find_target(search, choice)) != NULL &&
+    while (choice->count < search->keyspace->replicas && (host = find_successor(search, choice)) != NULL &&
            (members += cake__layout_find(layout, host->node_id) == 0) <= CAKE__MEMBERS_MAX)
         choice->hosts[choice->count++] = host;
     if (choice->count < search->keyspace->replicas && crowded != NULL)
@@ -480,11 +508,12 @@ static void consider_exchanges(const cake__placement_t *placement, const cake__p
             return;
         all.hosts[all.count++] = host;
     }
-    const search_t search = {placement, layout, keyspace, bulk_of(placement, layout)};
+    search_t search = {placement, layout, keyspace, bulk_of(placement, layout)};
     for (unsigned i = 0; i < all.count; i++) {
         const host_t *source = all.hosts[i];
         choice_t others = all;
         others.hosts[i] = others.hosts[--others.count];
+        search.needs_service = services_on(placement, layout, source).has_service;
         host_t *target = find_target(&search, &others);
         if (target != NULL && keyspace->quota_count > 0 && target->zone != source->zone)
             continue; /* The target's quota is still unfilled, and the source's data center needs its replica. */

@@ -39,6 +39,12 @@ static inline const cake__copy_report_t *copy_on(const cake__placement_t *placem
     return cake__survey_copy(host->report, number_of(placement, layout));
 }
 
+static inline cake__service_report_t services_on(const cake__placement_t *placement, const cake__layout_t *layout,
+                                                 const host_t *host)
+{
+    return cake__survey_services(host->report, number_of(placement, layout));
+}
+
 static inline cake__shard_bulk_t bulk_of(const cake__placement_t *placement, const cake__layout_t *layout)
 {
     cake__shard_bulk_t largest = {0};

@@ -111,6 +111,13 @@ typedef struct cake__shard_listener {
     void (*changed)(struct cake__shard_listener *listener, cake__store_shard_t *shard);
 } cake__shard_listener_t;
 
+/* A survey reports these facts about the shard services of a node (services/services.h). */
+typedef struct cake__service_report {
+    bool has_service; /* The node runs a service on the keyspace. */
+    bool declines;    /* A state has recently failed during a move to the node. */
+    bool has_states;  /* All services have built their states of the shard. */
+} cake__service_report_t;
+
 /* This struct is the state of sharding in one store. */
 typedef struct cake__store_sharding {
     cake__buf_t plan; /* This is the latest known plan, encoded. */
@@ -130,6 +137,7 @@ typedef struct cake__store_sharding {
     uint32_t zone;
     uint64_t steady_changes; /* All shards were steady at this count of changes (cake__shards_are_steady). */
     cake__list_t listeners;
+    cake__service_report_t (*report_services)(cake__store_shard_t *shard);
     cake_timer_t timer;
     cake_deferred_t refresh;
     struct cake__forwarding *forwarding;

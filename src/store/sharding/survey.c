@@ -8,6 +8,7 @@
  *              and with the flag HAS_SIZES: bytes of a row varint
  *
  * The byte has_copy is 2 if the copy is outdated. With HAS_SIZES, the byte is_caught_up also has the bit IS_SERVED.
+ * For a node with CAKE__FEATURE_SERVICES, that byte has three more bits about the shard services.
  * The last copy may describe the closed keyspace (closure.h).
  */
 #include "store/sharding/survey.h"
@@ -25,7 +26,7 @@
 #define COPY_BYTES_MIN 6u
 
 enum { IS_FULL = 1, HAS_ROOM = 2, HAS_SIZES = 4, IS_DISK = 8 };
-enum { IS_CAUGHT_UP = 1, IS_SERVED = 2 };
+enum { IS_CAUGHT_UP = 1, IS_SERVED = 2, HAS_SERVICE = 4, DECLINES = 8, HAS_STATES = 16 };
 
 typedef struct cake__surveying {
     struct cake__surveying *next;
@@ -61,12 +62,20 @@ const cake__copy_report_t *cake__survey_copy(const cake__node_report_t *node, si
     return NULL;
 }
 
+cake__service_report_t cake__survey_services(const cake__node_report_t *node, size_t number)
+{
+    const cake__copy_report_t *copy = cake__survey_copy(node, number);
+    return copy != NULL ? copy->services : (cake__service_report_t){0};
+}
+
 static void put_copy(cake__buf_t *out, unsigned flags, cake__copy_report_t copy)
 {
     cake__put_varint(out, copy.number);
     cake__put_varint(out, copy.epoch);
     cake__put_u8(out, copy.has_copy ? 1 + copy.is_outdated : 0);
-    cake__put_u8(out, (copy.is_caught_up ? IS_CAUGHT_UP : 0) | (copy.is_served ? IS_SERVED : 0));
+    cake__put_u8(out, (copy.is_caught_up ? IS_CAUGHT_UP : 0) | (copy.is_served ? IS_SERVED : 0) |
+                          (copy.services.has_service ? HAS_SERVICE : 0) | (copy.services.declines ? DECLINES : 0) |
+                          (copy.services.has_states ? HAS_STATES : 0));
     cake__put_varint(out, copy.live);
     cake__put_varint(out, copy.tombstones);
     if ((flags & HAS_SIZES) != 0)
@@ -100,11 +109,14 @@ static void put_report(cake_store_t *store, const cake__peer_t *reader, cake__bu
         cake__put_varint(out, report.room.used_bytes);
         cake__put_varint(out, report.room.free_bytes);
     }
+    const bool reads_services = reader == NULL || cake__peer_understands(reader, CAKE__FEATURE_SERVICES);
     for (size_t number = 0; number < sharding->shard_count; number++) {
         cake__store_shard_t *shard = sharding->shards[number];
         const bool has_copy = cake__shard_has_copy(shard) || hides_deleted_rows(shard);
         const bool is_served = (flags & HAS_SIZES) != 0 && shard->index == 0 && shard->keyspace->is_served;
-        if (shard->own == 0 && !has_copy && !is_served)
+        const cake__service_report_t services =
+            reads_services && shard->layout.load == 0 ? sharding->report_services(shard) : (cake__service_report_t){0};
+        if (shard->own == 0 && !has_copy && !is_served && !(services.has_service && shard->index == 0))
             continue;
         const bool is_stored = shard->own != 0 && sharding->stored_version >= shard->layout.epoch;
         const bool is_moving = shard->layout.phase != CAKE__SHARD_STABLE;
@@ -114,6 +126,7 @@ static void put_report(cake_store_t *store, const cake__peer_t *reader, cake__bu
                                        .is_outdated = shard->copy_state == CAKE__COPY_OUTDATED,
                                        .is_caught_up = is_moving && cake__shard_has_earlier_writes(shard),
                                        .is_served = is_served,
+                                       .services = services,
                                        .epoch = is_stored ? shard->layout.epoch : 0,
                                        .live = cake_orswot_live(shard->held->set),
                                        .tombstones = cake_orswot_tombstones(shard->held->set),
@@ -150,6 +163,8 @@ static const cake__node_report_t *take_report(surveying_t *surveying, uint16_t n
         const uint8_t state = cake__get_u8(reader);
         copy->is_caught_up = (state & IS_CAUGHT_UP) != 0;
         copy->is_served = (state & IS_SERVED) != 0;
+        copy->services =
+            (cake__service_report_t){(state & HAS_SERVICE) != 0, (state & DECLINES) != 0, (state & HAS_STATES) != 0};
         copy->live = cake__get_varint(reader);
         copy->tombstones = cake__get_varint(reader);
         report.records += copy->live + copy->tombstones;

@@ -11,6 +11,7 @@ typedef struct cake__copy_report {
     bool is_outdated;  /* The copy belongs to an older lineage (lineage.h). */
     bool is_caught_up; /* The shard is moving, and the node has the writes of earlier epochs. */
     bool is_served; /* A Redis database of the node uses the keyspace. Every node reports that for the first shard. */
+    cake__service_report_t services; /* A node with a service reports the first shard in any case. */
     uint64_t epoch; /* The node is a member in this epoch, and has it on disk. The epoch is 0 otherwise. */
     uint64_t live;
     uint64_t tombstones;
@@ -56,6 +57,8 @@ void cake__store_surveys_cancel(cake_store_t *store);
 /* These functions return NULL if there is no such report. `node` may be NULL. */
 const cake__node_report_t *cake__survey_node(const cake__store_survey_t *survey, uint16_t node_id);
 const cake__copy_report_t *cake__survey_copy(const cake__node_report_t *node, size_t number);
+/* Returns zeroes if there is no such report. `node` may be NULL. */
+cake__service_report_t cake__survey_services(const cake__node_report_t *node, size_t number);
 
 void cake__handle_survey(cake_rpc_call_t *call, void *store);
 
