@@ -14,7 +14,7 @@ import sys
 
 RECORD = pathlib.Path(__file__).with_name("sim_waivers.tsv")
 SEEDS = 20
-WORKLOADS = ["store", "merging", "groups", "consistent", "sharded", "sharded-store", "operator"]
+WORKLOADS = ["store", "merging", "groups", "consistent", "sharded", "sharded-store", "services", "operator"]
 MAX_FAILED_SHARE = 0.25
 
 # The product has these faults, which the checkers find and count as waivers. Each one must occur in its seeds, so that a

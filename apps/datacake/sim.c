@@ -24,8 +24,10 @@ static const flag_t flags[] = {
     {"workload", "NAME",
      "Selects what the clients test: store (documents, data types and registers), merging (only data types), "
      "groups (Raft groups), consistent (consistent Redis databases), sharded (sharded databases), sharded-store "
-     "(sharded keyspaces) or operator (operations on the cluster). With groups, consistent, sharded and operator, the "
-     "defaults are 30 seconds, the memory backend and no writes to the store. With sharded-store, the default is 30 "
+     "(sharded keyspaces), services (shard services) or operator (operations on the cluster). With groups, consistent, "
+     "sharded and operator, the "
+     "defaults are 30 seconds, the memory backend and no writes to the store. With sharded-store and services, the "
+     "default is 30 "
      "seconds. Default: store."},
     {"faults", "LIST",
      "Limits the faults that a seed may inject to a comma-separated list such as loss,crash. The words all and none "
@@ -510,23 +512,24 @@ static int read_workload(const args_t *args, cake_sim_options_t *options)
         options->workload = cake_sim_merging_workload();
         return 0;
     }
-    const cake_sim_workload_t *const workloads[] = {cake_sim_group_workload(), cake_sim_consistent_workload(),
-                                                    cake_sim_sharded_workload(), cake_sim_operator_workload(),
-                                                    cake_sim_sharded_store_workload()};
+    const cake_sim_workload_t *const workloads[] = {cake_sim_group_workload(),         cake_sim_consistent_workload(),
+                                                    cake_sim_sharded_workload(),       cake_sim_operator_workload(),
+                                                    cake_sim_sharded_store_workload(), cake_sim_services_workload()};
     for (size_t i = 0; i < sizeof workloads / sizeof workloads[0]; i++) {
         if (strcasecmp(name, workloads[i]->name) == 0)
             options->workload = workloads[i];
     }
     if (options->workload == NULL)
-        return fail(
-            args, EXIT_USAGE,
-            "--workload must be store, merging, groups, consistent, sharded, sharded-store or operator, not \"%s\"",
-            name);
+        return fail(args, EXIT_USAGE,
+                    "--workload must be store, merging, groups, consistent, sharded, sharded-store, services or "
+                    "operator, not \"%s\"",
+                    name);
     if (options->no_registers)
         return fail(args, EXIT_USAGE, "--workload %s requires registers; remove --no-registers", name);
     if (options->seconds == 0)
         options->seconds = 30;
-    if (options->storage == CAKE_SIM_STORAGE_DRAWN && options->workload != cake_sim_sharded_store_workload())
+    if (options->storage == CAKE_SIM_STORAGE_DRAWN && options->workload != cake_sim_sharded_store_workload() &&
+        options->workload != cake_sim_services_workload())
         options->storage = CAKE_SIM_STORAGE_MEMORY;
     return 0;
 }

@@ -214,6 +214,11 @@ typedef struct cake_sim_workload {
     const cake_machine_t *const *machines;
     /* This is the number of kinds, which is at most 64. */
     size_t machine_count;
+
+    /* The simulator creates a sharded keyspace with this name before the first step, and keeps moving its shards. The
+     * keyspace has up to six shards, with three replicas each if there are enough nodes. After a crash, the simulator
+     * calls `close` for the open states of the node's shard services. Default: no keyspace is sharded. */
+    const char *sharded_keyspace;
 } cake_sim_workload_t;
 
 /* Returns the built-in workload that tests Raft groups. `datacake sim --workload groups` runs it. */
@@ -231,6 +236,8 @@ CAKE_API const cake_sim_workload_t *cake_sim_merging_workload(void);
 /* Returns the built-in workload that tests the sharded keyspaces of the store. `datacake sim --workload sharded-store`
  * runs it. */
 CAKE_API const cake_sim_workload_t *cake_sim_sharded_store_workload(void);
+/* Returns the built-in workload that tests shard services. `datacake sim --workload services` runs it. */
+CAKE_API const cake_sim_workload_t *cake_sim_services_workload(void);
 
 /* Says that your rule is broken. The run ends as failed, with the first violation. */
 CAKE_API void cake_sim_fail(cake_sim_t *sim, const char *rule, const char *format, ...) CAKE_SIM_PRINTF(3, 4);

@@ -28,6 +28,7 @@ SEEDS = {
     "consistent": Seeds("consistent", "all,alloc", gate=11, sanitized=10, release=40),
     "sharded": Seeds("sharded", "all,alloc", gate=21, sanitized=10, release=80),
     "sharded-store": Seeds("sharded-store", "all,alloc", gate=34, sanitized=10, release=135),
+    "services": Seeds("services", "all,alloc", gate=30, sanitized=8, release=120),
     "operator": Seeds("operator", "all,alloc", gate=50, sanitized=10, release=200),
     "sharded-catastrophes": Seeds("sharded", CATASTROPHES, gate=21, sanitized=5, release=80, new=40),
     "sharded-store-catastrophes": Seeds("sharded-store", CATASTROPHES, gate=34, sanitized=5, release=135, new=70),

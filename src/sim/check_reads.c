@@ -132,7 +132,7 @@ static void check_majority(cake__trial_t *trial, const cake__op_t *op, bool is_f
                         (unsigned long long)op->key_floor);
 }
 
-static bool does_level_hold(const cake__trial_t *trial, const cake__op_t *op)
+bool cake__does_level_hold(const cake__trial_t *trial, const cake__op_t *op)
 {
     if (op->level == CAKE_QUORUM)
         return cake__do_quorums_hold(trial, op->keyspace);
@@ -145,7 +145,7 @@ void cake__check_scanned(cake__trial_t *trial, const cake__op_t *read, cake_hlc_
 {
     check_local(trial, read, &read->seen, &read->node->disk.seen[cake__place(read, 0)], found);
     if (read->has_barrier && read->key_floor != 0 &&
-        !cake__waive(trial, "unchecked-scanned-key", !does_level_hold(trial, read)))
+        !cake__waive(trial, "unchecked-scanned-key", !cake__does_level_hold(trial, read)))
         check_majority(trial, read, found != 0, found);
 }
 
@@ -161,7 +161,7 @@ void cake__check_read(cake__trial_t *trial, const cake__op_t *op, const cake_res
         cake__scenes_check_missing(trial, op);
     if (op->kind == CAKE__OP_GET)
         check_local(trial, op, &op->seen, &op->node->disk.seen[cake__place(op, 0)], found);
-    if (op->kind == CAKE__OP_GET_AT && !cake__waive(trial, "unchecked-read", !does_level_hold(trial, op)))
+    if (op->kind == CAKE__OP_GET_AT && !cake__waive(trial, "unchecked-read", !cake__does_level_hold(trial, op)))
         check_majority(trial, op, is_found, is_found ? found : result->timestamp);
 }
 

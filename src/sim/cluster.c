@@ -11,6 +11,7 @@
 #include "sim/env/faults.h"
 #include "sim/workloads/groups.h"
 #include "sim/workloads/registers.h"
+#include "sim/workloads/services.h"
 #include "sim/signals.h"
 #include "sim/workloads/store_shards.h"
 #include "store/replicas/peers.h"
@@ -93,6 +94,8 @@ static int start_workloads(cake__trial_node_t *node)
         err = cake__trial_groups_open(node);
     if (err == 0)
         err = cake__settings_open(node);
+    if (err == 0)
+        err = cake__services_open(node);
     if (err == 0 && node->node->is_preparing)
         err = cake__cluster_admit_peers(node->node);
     return err == 0 ? cake__workload_started(node) : err;
@@ -119,7 +122,7 @@ static int start_node(cake__trial_node_t *node, bool with_seeds)
     if (err != 0)
         return err;
     /* Servers and instances prepare their nodes, whereas other programs open one part after the other. */
-    node->node->is_preparing = trial->redis != NULL || (node->id + node->starts) % 2 == 0;
+    node->node->is_preparing = trial->redis != NULL || trial->services != NULL || (node->id + node->starts) % 2 == 0;
     cake_store_options_t options = {.size = sizeof options, .machine_name = cake__machine_of(node)};
     options.tombstone_min_age_ms = trial->plan.tombstone_min_age_ms;
     options.hole_age_ms = trial->plan.hole_age_ms;
@@ -260,6 +263,7 @@ void cake__node_crash(cake__trial_node_t *node, cake__crash_t how)
         cake__note_counted(node);
         cake__kinds_gone(node);
     }
+    cake__services_crash(node);
     cake__host_crash(node->host, how);
     forget_process(node);
 }
@@ -502,6 +506,7 @@ static void free_node(cake__trial_node_t *node)
 {
     cake__disk_free(&node->disk);
     cake__follower_free(node);
+    cake__services_free_node(node);
     cake__free(&cake__libc_alloc, node->told);
     cake__free(&cake__libc_alloc, node->written);
     cake__free(&cake__libc_alloc, node);

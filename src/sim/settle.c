@@ -3,6 +3,7 @@
 #include "register/shard_planner.h"
 #include "sim/workloads/groups.h"
 #include "sim/workloads/kinds.h"
+#include "sim/workloads/services.h"
 #include "sim/signals.h"
 #include "sim/workloads/store_losses.h"
 #include "sim/workloads/store_shards.h"
@@ -22,8 +23,9 @@
 #define STOP_NS        (30 * CAKE__SECOND_NS)
 #define RESTART_ONE_IN 8
 #define COLLECT_ONE_IN 4
-#define CALM_NS        (15 * CAKE__SECOND_NS) /* by then all calls have ended or timed out */
-#define FOLLOWER_NS    (60 * CAKE__SECOND_NS) /* followers grant at least one change a second */
+#define CALM_NS        (15 * CAKE__SECOND_NS)  /* by then all calls have ended or timed out */
+#define STATES_NS      (120 * CAKE__SECOND_NS) /* A retry waits for up to 30 s, and a position that is ahead for 60 s. */
+#define FOLLOWER_NS    (60 * CAKE__SECOND_NS)  /* followers grant at least one change a second */
 
 /* Starts nodes that are down: those that were stopping as the chaos ended, and those that were refused. */
 void cake__keep_up(cake__trial_t *trial)
@@ -33,6 +35,7 @@ void cake__keep_up(cake__trial_t *trial)
         cake__node_unrefuse(node);
         if (node->state == CAKE__IS_DOWN)
             cake__node_up(node, true);
+        cake__services_heal(node);
     }
 }
 
@@ -314,6 +317,7 @@ void cake__settle(cake__trial_t *trial)
     cake__note(trial, "the replicas have converged");
     bool has_lost = cake__has_lost_disks(trial); /* then positions may be ahead for good, which takes a minute */
     if (!await(trial, "watch", cake__are_followers_told, has_lost ? 90 * CAKE__SECOND_NS : FOLLOWER_NS) ||
+        !await(trial, "states", cake__are_states_equal, STATES_NS) ||
         !await(trial, "convergence", is_still, convergence_ns(trial)))
         return;
     cake__check_final(trial);
@@ -354,8 +358,12 @@ void cake__settle(cake__trial_t *trial)
         !(await(trial, "memory", cake__is_load_reclaimed, RECLAIM_NS) &&
           await(trial, "convergence", is_still, convergence_ns(trial))))
         return;
-    cake__check_signals(trial);
-    if (cake__has_failed(trial) || trial->options.no_shutdown_check || !cake__stop_all(trial))
+    if (trial->services != NULL)
+        cake__check_service_availability(trial);
+    else
+        cake__check_signals(trial);
+    if (cake__has_failed(trial) || trial->options.no_shutdown_check || !cake__stop_all(trial) ||
+        trial->services != NULL)
         return;
     if (cake__below(trial, CAKE__TRIAL_DRAW_PLAN, RESTART_ONE_IN) != 0)
         return;

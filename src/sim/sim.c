@@ -2,6 +2,7 @@
 #include "base/slot.h"
 #include "sim/workloads/groups.h"
 #include "sim/workloads/scenes.h"
+#include "sim/workloads/services.h"
 #include "sim/workloads/sharded.h"
 #include "sim/workloads/store_shards.h"
 #include "store/documents/keyspace.h"
@@ -45,6 +46,9 @@ static int fill_options(cake__trial_t *trial, const cake_sim_options_t *options)
     to->faults = to->faults == CAKE_SIM_NOTHING ? 0 : or_default(to->faults, CAKE_SIM_ALL);
     if (to->nodes > 32 || to->keys > CAKE__TRIAL_KEYS_MAX || to->keyspaces > CAKE__TRIAL_KEYSPACES_MAX ||
         to->writes > CAKE__TRIAL_OPS_MAX / 4 || to->storage > CAKE_SIM_STORAGE_SQLITE || to->seconds > 86400)
+        return CAKE_EINVAL;
+    const char *sharded = trial->workload.sharded_keyspace;
+    if (sharded != NULL && (!cake__is_name(cake__slice_str(sharded), CAKE__SHARDED_NAME_MAX) || to->no_registers))
         return CAKE_EINVAL;
     return cake__groups_check_machines(&trial->workload);
 }
@@ -126,6 +130,7 @@ static void run_phases(cake__trial_t *trial)
     cake__names_start(trial);
     cake__kinds_start(trial);
     cake__redis_start(trial);
+    cake__service_clients_start(trial);
     cake__trial_groups_start(trial);
     cake__keyspace_copy_run(trial);
     cake__world_run_until(world, is_failed, trial, trial->chaos_ends_ns);
@@ -194,6 +199,7 @@ static void free_trial(cake__trial_t *trial)
     cake__free(&cake__libc_alloc, trial->deleted);
     cake__free(&cake__libc_alloc, trial->key_ids);
     cake__free(&cake__libc_alloc, trial->key_slots);
+    cake__services_free(trial);
     cake__store_shards_free(trial);
     cake__free(&cake__libc_alloc, trial);
 }

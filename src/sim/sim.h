@@ -19,6 +19,7 @@
  *   consistent.h the workload for consistent Redis databases
  *   sharded.h    the workload for sharded databases
  *   store_shards.h  the workload for sharded keyspaces
+ *   services.h   the workload for shard services
  *   operator.h   the workload in which an operator performs the documented procedures
  *   catastrophe.h  the loss of many disks, and the operator's recovery
  *   range.c      many seeds, determinism, shrinking      explore.c    every interleaving of small cases
@@ -222,6 +223,7 @@ struct cake__trial_node {
     cake_store_t *store;
     struct cake_registers *registers;
     struct cake__group_host *group_host;
+    struct cake__service_host *service_host;
     cake_watch_t *watch;
     cake__disk_t disk;
     cake_hlc_t now_floor;               /* the greatest stamp that its application took, below the bound on disk */
@@ -525,6 +527,7 @@ bool cake__disk_has(const cake__trial_node_t *node, const cake__op_t *op); /* or
 void cake__raise_floors(cake__trial_t *trial, const cake__op_t *op);       /* check_reads.c */
 cake_hlc_t *cake__floor_of(const cake__trial_t *trial, uint32_t majority, size_t place);
 cake_hlc_t cake__floor_of_read(const cake__trial_t *trial, const cake__op_t *op);
+bool cake__does_level_hold(const cake__trial_t *trial, const cake__op_t *op);
 void cake__check_read(cake__trial_t *trial, const cake__op_t *op, const cake_result_t *result);
 void cake__check_scanned(cake__trial_t *trial, const cake__op_t *read, cake_hlc_t found);
 void cake__check_condition(cake__trial_t *trial, const cake__op_t *op, cake_hlc_t found);
@@ -644,6 +647,7 @@ struct cake_sim {
     struct cake__trial_registers *registers; /* NULL: none */
     struct cake__trial_groups *groups;       /* NULL: none */
     struct cake__trial_shards *shards;       /* NULL: no keyspace is sharded */
+    struct cake__trial_services *services;   /* NULL: none */
     struct cake__catastrophe *catastrophe;   /* The pointer is NULL until that phase begins. */
     struct cake__trial_settings *settings;   /* The pointer is NULL unless the operator changes settings. */
     cake_hlc_t told;                         /* the stamp in the last answer to any client */

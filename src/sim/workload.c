@@ -1,7 +1,7 @@
 /* Runs the hooks of a user's workload: as nodes start and end, for the steps of clients, and for the rule at the
  * end. */
 #include "sim/workloads/groups.h"
-#include "sim/workloads/store_shards.h"
+#include "sim/workloads/services.h"
 
 #include <stdio.h>
 
@@ -105,6 +105,7 @@ void cake__workload_gone(cake__trial_node_t *node)
 void cake__workload_gone_all(cake__trial_t *trial)
 {
     for (uint32_t i = 0; i < trial->node_count; i++) {
+        cake__services_crash(trial->nodes[i]);
         trial->nodes[i]->state = CAKE__IS_DOWN;
         cake__workload_gone(trial->nodes[i]);
     }

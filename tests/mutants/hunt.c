@@ -85,6 +85,7 @@ static const shape_t sharded_outages = {{GROUPS, FORCE(OUTAGES)}, cake_sim_shard
 static const shape_t sharded_delays = {{GROUPS, FORCE(BUSY_NET | CAKE_SIM_PAUSE)}, cake_sim_sharded_workload};
 static const shape_t operations = {{GROUPS, .faults = ALL_FAULTS}, cake_sim_operator_workload};
 static const shape_t sharded_store = {{.seconds = 30, .faults = ALL_FAULTS}, cake_sim_sharded_store_workload};
+static const shape_t services = {{.seconds = 30, .faults = ALL_FAULTS}, cake_sim_services_workload};
 static const shape_t catastrophe = {{.faults = CAKE_SIM_CATASTROPHE}, cake_sim_sharded_workload};
 static const shape_t store_catastrophe = {{.faults = CAKE_SIM_CATASTROPHE}, cake_sim_sharded_store_workload};
 
@@ -100,6 +101,7 @@ static const struct aim {
     {"sharded-", {&sharded_delays, &sharded_outages, &sharded}},
     {"operator-", {&operations}},
     {"keyspaces-", {&sharded_store}},
+    {"services-", {&services}},
     {"catastrophe-store-", {&store_catastrophe}},
     {"catastrophe-", {&catastrophe}},
     {"merging-", {MERGING}},

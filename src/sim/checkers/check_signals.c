@@ -413,7 +413,8 @@ static void check_lost_groups(cake__trial_t *trial)
 static bool has_built_in_workload(const cake__trial_t *trial)
 {
     return trial->options.workload == NULL || trial->workload.name == cake_sim_merging_workload()->name ||
-           trial->shards != NULL || cake__has_group_workload(trial) || cake__has_consistent_workload(trial);
+           (trial->shards != NULL && trial->workload.sharded_keyspace == NULL) || cake__has_group_workload(trial) ||
+           cake__has_consistent_workload(trial);
 }
 
 /* The final round has shown that all keys are served, unless a group is lost. */

@@ -4,7 +4,6 @@
 
 #define DEFERRED_MAX 1000000u /* in one step; more is a loop that never ends */
 #define HUNG_POLL_NS (20 * CAKE_NS_PER_MS)
-#define WAITING_LANE "group-apply" /* Several of these lanes may wait for each other, so each one has a stack. */
 
 struct cake_lane {
     cake__simenv_t *env;
@@ -214,6 +213,12 @@ static bool uses_disk(const char *name)
     return is_found;
 }
 
+/* These lanes run the callbacks of programs. Several of them may wait at the same time, so each one has a stack. */
+static bool may_wait(const char *name)
+{
+    return strcmp(name, "group-apply") == 0 || strcmp(name, "cake-service") == 0;
+}
+
 int cake__sim_lane_open(cake_env_t *base, const char *name, cake_lane_t **out)
 {
     cake__simenv_t *env = cake__simenv(base);
@@ -226,7 +231,7 @@ int cake__sim_lane_open(cake_env_t *base, const char *name, cake_lane_t **out)
     lane->last = &lane->first;
     lane->last_done = &lane->first_done;
     cake__list_init(&lane->link);
-    if (strcmp(name, WAITING_LANE) == 0) {
+    if (may_wait(name)) {
         lane->stack = cake__sim_stack_new();
         cake__list_push_back(&env->lanes, &lane->link);
     }

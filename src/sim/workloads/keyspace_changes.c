@@ -54,7 +54,8 @@ void cake__draw_quotas(cake__trial_t *trial, unsigned least, cake_cluster_operat
 
 void cake__keyspace_changes_prepare(cake__trial_t *trial)
 {
-    trial->shards->has_changes = !cake__has_operator_workload(trial) && below(trial, CHANGES_ONE_IN) == 0;
+    trial->shards->has_changes = !cake__has_operator_workload(trial) && trial->workload.sharded_keyspace == NULL &&
+                                 below(trial, CHANGES_ONE_IN) == 0;
     if (!trial->shards->has_changes)
         return;
     const cake_cluster_operation_t creation = {.size = sizeof creation,

@@ -47,7 +47,8 @@ static int attempt(cake__trial_node_t *node, uint64_t cancel_ns, cake_cluster_ou
 /* The call blocks the main thread of the run. Inside an event, it could stall a client that waits for a scan. */
 void cake__keyspace_copy_run(cake__trial_t *trial)
 {
-    if (trial->shards == NULL || below(trial, COPY_ONE_IN) != 0)
+    if (trial->shards == NULL || trial->services != NULL || trial->workload.sharded_keyspace != NULL ||
+        below(trial, COPY_ONE_IN) != 0)
         return;
     cake__trial_copy_t *copy = &trial->shards->copy;
     const uint64_t left_ms = (trial->chaos_ends_ns - cake__world_now_ns(trial->world)) / CAKE_NS_PER_MS;

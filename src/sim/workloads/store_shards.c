@@ -10,6 +10,7 @@
 #include "sim/workloads/groups.h"
 #include "sim/workloads/kinds.h"
 #include "sim/workloads/redis.h"
+#include "sim/workloads/services.h"
 
 #define OPERATOR_ONE_IN 5u
 #define DEFAULT_WRITES  200u
@@ -29,14 +30,20 @@ const cake_sim_workload_t *cake_sim_sharded_store_workload(void)
     return &workload;
 }
 
+static bool has_services(const cake__trial_t *trial)
+{
+    return trial->workload.name == cake_sim_services_workload()->name;
+}
+
 /* Large clusters are rare, because the cost of a run grows with the square of their size. */
 void cake__store_shards_new(cake__trial_t *trial)
 {
     static const uint8_t counts[] = {3, 3, 3, 3, 3, 4, 4, 4, 4, 4, 5, 5, 5, 5, 5, 5, 6, 6, 6, 7, 7, 8, 10, 12};
-    if (trial->workload.name != cake_sim_sharded_store_workload()->name)
+    if (trial->workload.name != cake_sim_sharded_store_workload()->name && !has_services(trial))
         return;
-    const bool has_operator = below(trial, OPERATOR_ONE_IN) == 0 || cake__has_catastrophe(trial);
-    const uint32_t nodes = counts[below(trial, CAKE_COUNT_OF(counts) - (has_operator ? 3 : 0))];
+    const bool has_operator =
+        !has_services(trial) && (below(trial, OPERATOR_ONE_IN) == 0 || cake__has_catastrophe(trial));
+    const uint32_t nodes = counts[below(trial, CAKE_COUNT_OF(counts) - (has_operator || has_services(trial) ? 3 : 0))];
     trial->shards = cake__sim_alloc(sizeof *trial->shards);
     if (trial->options.nodes == 0)
         trial->options.nodes = nodes;
@@ -54,15 +61,20 @@ static void add_space(cake__trial_t *trial, const char *name)
     cake__observed_space_t *space = &all->spaces[all->space_count];
     space->number = all->space_count++;
     snprintf(space->name, sizeof space->name, "%s", name);
-    const bool is_large = space->number == 0 || strcmp(name, CAKE__WITNESS_KEYSPACE) == 0;
+    const bool is_large =
+        space->number == 0 || strcmp(name, CAKE__WITNESS_KEYSPACE) == 0 || name == trial->workload.sharded_keyspace;
     space->shard_count = 1 + below(trial, is_large ? CAKE__SPACE_SHARDS_MAX : 2);
-    const uint32_t factor = factors[below(trial, sizeof factors)], spare_nodes = below(trial, 4) != 0;
-    space->replicas = (unsigned)cake__max_u64(cake__min_u64(factor, trial->options.nodes - spare_nodes), 1);
+    const uint32_t drawn = factors[below(trial, sizeof factors)], spare_nodes = below(trial, 4) != 0;
+    /* A rolling restart needs three replicas in all keyspaces, and a user's check may expect that no shard is lost. */
+    const bool is_redundant = trial->workload.sharded_keyspace != NULL || (has_services(trial) && trial->seed % 2 == 0);
+    const uint32_t factor = is_redundant ? 3 : drawn;
+    space->replicas =
+        (unsigned)cake__max_u64(cake__min_u64(factor, trial->options.nodes - (spare_nodes && !is_redundant)), 1);
     space->fewest_replicas = space->replicas;
     for (unsigned i = 0; i < space->shard_count; i++) {
         space->shards[i] = (cake__observed_shard_t){.space = space, .index = i};
-        snprintf(space->shards[i].name, sizeof space->shards[i].name, CAKE__SHARD_MARK "%.16s/%u", name,
-                 i % CAKE__SPACE_SHARDS_MAX);
+        snprintf(space->shards[i].name, sizeof space->shards[i].name, CAKE__SHARD_MARK "%.*s/%u",
+                 (int)CAKE__SHARDED_NAME_MAX, name, i % CAKE__SPACE_SHARDS_MAX);
     }
 }
 
@@ -79,6 +91,9 @@ static void plan_faults(cake__plan_t *plan)
 
 void cake__store_shards_plan(cake__trial_t *trial)
 {
+    const bool is_for_user = trial->workload.sharded_keyspace != NULL;
+    if (is_for_user && trial->shards == NULL)
+        trial->shards = cake__sim_alloc(sizeof *trial->shards);
     struct cake__trial_shards *all = trial->shards;
     cake__plan_t *plan = &trial->plan;
     if (all == NULL)
@@ -91,12 +106,13 @@ void cake__store_shards_plan(cake__trial_t *trial)
     }
     plan->calls = plan->streams = plan->wait_share = 0;
     plan->has_names = plan->has_versions = false;
-    all->has_watches = below(trial, 8) == 0 && !cake__has_catastrophe(trial);
+    all->has_watches = below(trial, 8) == 0 && !cake__has_catastrophe(trial) && !is_for_user && !has_services(trial);
     all->resize_ms = below(trial, 8) == 0 ? 0 : 500 + below(trial, 4000);
     all->aim_share = below(trial, 3) * 15;
     all->replace_after_ms = below(trial, 2) == 0 ? 0 : 500 + below(trial, 8000);
     all->split_share = below(trial, 3) * 10;
-    cake__upgrade_plan(trial);
+    if (!is_for_user && !has_services(trial))
+        cake__upgrade_plan(trial);
     for (uint32_t i = 0; i < plan->keyspaces; i++) {
         char name[32];
         cake__keyspace_name(i, name);
@@ -107,8 +123,12 @@ void cake__store_shards_plan(cake__trial_t *trial)
     plan->has_redis = plan->has_kinds && below(trial, 2) == 0;
     if (plan->has_redis)
         add_space(trial, CAKE__REDIS_KEYSPACE);
-    if (cake__has_catastrophe(trial))
+    if (is_for_user || has_services(trial))
+        add_space(trial, is_for_user ? trial->workload.sharded_keyspace : CAKE__HOT_KEYSPACE);
+    else if (cake__has_catastrophe(trial))
         add_space(trial, CAKE__WITNESS_KEYSPACE);
+    if (has_services(trial))
+        cake__services_plan(trial);
 }
 
 const cake__observed_space_t *cake__witness_space(const cake__trial_t *trial)
@@ -135,7 +155,7 @@ void cake__store_shards_create(cake__trial_t *trial)
         cake_cluster_operation_t operation = cake__creation_of(space);
         cake_data_center_replicas_t quotas[CAKE__SHARDED_CENTERS_MAX];
         cake__planned_keyspace_t counts;
-        if (!all->has_upgrade) /* Version 0.4.0 has no quotas. */
+        if (!all->has_upgrade && trial->workload.sharded_keyspace == NULL) /* Version 0.4.0 has no quotas. */
             cake__draw_quotas(trial, 1, &operation, quotas);
         cake__counts_read(&operation, &counts);
         cake__expect_counts(trial, space, &counts);

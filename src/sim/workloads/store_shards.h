@@ -18,6 +18,7 @@
 #include "store/sharding/shards.h"
 
 #define CAKE__SHARDED_SPACES_MAX  4u /* The clients of clients.c use at most this many keyspaces. */
+#define CAKE__OBSERVED_SPACES_MAX (CAKE__SHARDED_SPACES_MAX + CAKE__KIND_SPACES + 2)
 #define CAKE__SPACE_SHARDS_MAX    6u
 #define CAKE__SHARDED_NODES_MAX   12u
 #define CAKE__SHARDED_CENTERS_MAX 3u
@@ -34,7 +35,7 @@ typedef struct cake__shard_view {
 typedef struct cake__observed_shard {
     struct cake__observed_space *space;
     unsigned index;
-    char name[32];
+    char name[CAKE_KEYSPACE_NAME_MAX + 1];
     cake__layout_t layout;   /* This is the newest layout that any member has known. */
     bool had_overdue_member; /* A move has ignored a replica in its data center, so local quorums may miss writes. */
     /* Each node has last been a voter in this period, according to its own plan. */
@@ -44,7 +45,7 @@ typedef struct cake__observed_shard {
 } cake__observed_shard_t;
 
 typedef struct cake__observed_space {
-    char name[32];
+    char name[CAKE__SHARDED_NAME_MAX + 1];
     uint32_t number; /* The keyspaces of clients.c come first, and those of kinds.h and redis.h follow. */
     unsigned shard_count, replicas;
     unsigned fewest_replicas; /* A drain with --confirm can leave fewer replicas than the keyspace asks for. */
@@ -71,7 +72,7 @@ struct cake__trial_shards {
     uint32_t split_share;                      /* This percentage of the puts has keys in several slots. */
     cake__trial_copy_t copy;
     uint32_t space_count;
-    cake__observed_space_t spaces[CAKE__SHARDED_SPACES_MAX + CAKE__KIND_SPACES + 1];
+    cake__observed_space_t spaces[CAKE__OBSERVED_SPACES_MAX];
     uint32_t resize_ms;        /* This is the mean time between two changes of a node's capacity, or 0. */
     uint32_t aim_share;        /* This percentage of the new layouts attracts a fault. */
     uint32_t replace_after_ms; /* The shards leave a node that has been down for this long. */
