@@ -51,6 +51,7 @@ set(CMAKE_UNITY_BUILD OFF) # files have static functions of the same name
 
 include(cmake/needs.cmake)
 include(cmake/layer.cmake)
+include(cmake/http.cmake)
 include(cmake/libraries.cmake)
 # Within this tree records have one more member (crdt/extension.h), which is 0 where they are written out.
 target_compile_definitions(cake_flags INTERFACE CAKE__INSIDE)
@@ -66,20 +67,11 @@ if(CAKE_REDIS) # Scripts are written for Lua 5.1, and expect these two of its li
 endif()
 cake_needs(SQLITE sqlite libsqlite3-dev sqlite3)
 cake_needs(LMDB lmdb liblmdb-dev lmdb)
+if(CAKE_REDIS)
+  cake_needs_http()
+endif()
 if(CAKE_PROGRAMS AND CAKE_REDIS)
-  # http-parser is unmaintained, but Debian 12 does not have its successor llhttp.
-  if(PKG_CONFIG_FOUND)
-    pkg_check_modules(CAKE_LLHTTP QUIET libllhttp>=9.2)
-  endif()
-  if(CAKE_LLHTTP_FOUND)
-    cake_needs(HTTP_PARSER programs libllhttp-dev libllhttp)
-    target_compile_definitions(cake_needs_HTTP_PARSER INTERFACE HAVE_LLHTTP)
-  else()
-    cake_needs(HTTP_PARSER programs libhttp-parser-dev)
-  endif()
   cake_needs(HIREDIS programs libhiredis-dev hiredis)
-  cake_needs(JANSSON programs libjansson-dev jansson)
-  cake_needs(ZLIB programs zlib1g-dev zlib)
   cake_needs(CURL programs libcurl4-openssl-dev libcurl)
   cake_needs(EXPAT programs libexpat1-dev expat)
   if(CAKE_JEMALLOC AND NOT CAKE_SANITIZE) # Sanitizers have allocators of their own.
@@ -225,11 +217,16 @@ cake_module(apps/datacake/server/http SEES common input flags httpd diagnosis op
 cake_module(apps/datacake/server/admin SEES common flags httpd backup diagnosis options metrics conversion http)
 cake_module(apps/datacake/server SEES common input flags httpd client backup server/options server/metrics
             conversion server/http server/admin)
+cake_module(apps/datacake/endpoint SEES common input httpd backup server/options server/metrics server/http server/admin
+            server)
 cake_module(apps/datacake/redis_server SEES common input flags backup server server/options)
 cake_module(apps/datacake/cli SEES common input flags client migration backup diagnosis)
 cake_module(apps/datacake/manual SEES common flags)
 cake_module(apps/datacake SEES common flags migration server redis_server cli manual)
 
+if(CAKE_REDIS AND EXISTS ${PROJECT_SOURCE_DIR}/apps) # Another project may have copied only the layers.
+  cake_http_routes()
+endif()
 cake_libraries()
 if(CAKE_PYTHON)
   cake_python_module()

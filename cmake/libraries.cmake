@@ -5,6 +5,7 @@
 #   libdatacake-sqlite    sqlite                 needs libdatacake
 #   libdatacake-lmdb      lmdb                   needs libdatacake
 #   libdatacake-instance  datadir                needs libdatacake and both backends
+#   libdatacake-http      cmake/http.cmake       needs libdatacake-instance
 #   libdatacake-sim       sim simenv             needs libdatacake and libdatacake-sqlite
 #
 # Each comes as a shared library, a static library, a pkg-config file and a component of the CMake package. The shared
@@ -24,8 +25,9 @@ set(CAKE_ABI 0) # raise when a public symbol or struct changes in a way that bre
 #   LINKS    libraries of other projects that it links
 #   PKG      the same as pkg-config modules, for programs that link the static library
 #   SYSTEM   the same as linker names, for the installed CMake package
+#   ARCHIVE  the one object of the static library, in place of those of the layers
 function(cake_library name)
-  cmake_parse_arguments(ARG "" "DESCRIPTION" "LAYERS;NEEDS;PKG;LINKS;SYSTEM" ${ARGN})
+  cmake_parse_arguments(ARG "" "DESCRIPTION;ARCHIVE" "LAYERS;NEEDS;PKG;LINKS;SYSTEM" ${ARGN})
   list(TRANSFORM ARG_LAYERS REPLACE "(.+)" "$<TARGET_OBJECTS:cake_\\1>" OUTPUT_VARIABLE objects)
   string(REGEX REPLACE "^datacake-?" "" component ${name})
   if(NOT component)
@@ -35,6 +37,9 @@ function(cake_library name)
   set(map ${PROJECT_BINARY_DIR}/exports.map)
   configure_file(${PROJECT_SOURCE_DIR}/cmake/exports.map ${map} @ONLY)
   add_library(lib${name} SHARED ${objects})
+  if(ARG_ARCHIVE)
+    set(objects ${ARG_ARCHIVE})
+  endif()
   add_library(lib${name}-static STATIC ${objects})
   set_target_properties(lib${name} PROPERTIES OUTPUT_NAME ${name} EXPORT_NAME ${component}
     VERSION ${PROJECT_VERSION} SOVERSION ${CAKE_ABI} LINK_DEPENDS ${map} INSTALL_RPATH "$ORIGIN" LINKER_LANGUAGE C)
@@ -76,6 +81,12 @@ function(cake_library name)
   if(ARG_NEEDS)
     set(CAKE_PC_REQUIRES "datacake = ${PROJECT_VERSION}")
   endif()
+  if(datacake-instance IN_LIST ARG_NEEDS) # Every program with an endpoint also opens an instance.
+    string(APPEND CAKE_PC_REQUIRES ", datacake-instance = ${PROJECT_VERSION}")
+  endif()
+  if(http_parser IN_LIST ARG_SYSTEM) # That library has no pkg-config file.
+    set(CAKE_PC_PARSER "-lhttp_parser ")
+  endif()
   list(JOIN ARG_PKG ", " CAKE_PC_REQUIRES_PRIVATE)
   configure_file(${PROJECT_SOURCE_DIR}/cmake/library.pc.in ${PROJECT_BINARY_DIR}/pkgconfig/${name}.pc @ONLY)
 
@@ -111,7 +122,7 @@ function(cake_install_headers)
   set(source ${PROJECT_SOURCE_DIR}/include/datacake)
   file(GLOB headers CONFIGURE_DEPENDS ${source}/*.h)
   if(NOT CAKE_REDIS)
-    list(FILTER headers EXCLUDE REGEX "/(redis|consistent|sim|datacake)\\.h$")
+    list(FILTER headers EXCLUDE REGEX "/(redis|consistent|http|sim|datacake)\\.h$")
     file(READ ${source}/datacake.h umbrella)
     string(REGEX REPLACE "#include <datacake/(redis|consistent)\\.h>\n" "" umbrella "${umbrella}")
     file(WRITE ${PROJECT_BINARY_DIR}/datacake.h "${umbrella}")
@@ -155,6 +166,20 @@ function(cake_libraries)
   cake_library(datacake-instance LAYERS datadir NEEDS datacake-sqlite datacake-lmdb datacake
     DESCRIPTION "A node of Datacake with its data directory and its backups"
     LINKS cake::SQLITE cake::OPENSSL PKG datacake-sqlite datacake-lmdb SYSTEM sqlite3 crypto)
+  if(TARGET cake_http)
+    set(parser_module "")
+    set(parser_library http_parser)
+    if(CAKE_LLHTTP_FOUND)
+      set(parser_module libllhttp)
+      set(parser_library llhttp)
+    endif()
+    cake_http_object(object)
+    cake_library(datacake-http LAYERS http ARCHIVE ${object}
+      NEEDS datacake-instance datacake-sqlite datacake-lmdb datacake
+      DESCRIPTION "The HTTP API, the metrics and the web UI of Datacake, for a program"
+      LINKS cake::HTTP_PARSER cake::JANSSON cake::ZLIB cake::UV cake::OPENSSL cake::ZSTD cake::XXHASH m
+      PKG ${parser_module} jansson zlib SYSTEM ${parser_library} jansson z uv ssl crypto zstd xxhash m)
+  endif()
   if(CAKE_REDIS)
     cake_library(datacake-sim LAYERS sim simenv NEEDS datacake-sqlite datacake
       DESCRIPTION "Deterministic simulator of Datacake clusters"

@@ -33,10 +33,12 @@ endfunction()
 
 function(cake_report_missing)
   set(all "")
-  foreach(component python core sqlite lmdb programs)
+  foreach(component python core sqlite lmdb http programs)
     get_property(packages GLOBAL PROPERTY cake_missing_${component})
     if(packages)
-      list(APPEND all ${packages})
+      if(CAKE_PROGRAMS OR NOT component STREQUAL "http") # The Python package can do without the endpoint.
+        list(APPEND all ${packages})
+      endif()
       list(REMOVE_DUPLICATES packages)
       add_custom_target(cake_missing_${component} VERBATIM
         COMMAND ${CMAKE_COMMAND} -E echo "datacake::${component} lacks libraries. On Debian: apt install" ${packages}

@@ -61,7 +61,7 @@ endif()
 # targets, so their other files are not optimized.
 set(parsers "/(protocol|acl|encoding|dataset|common|httpd|input)/[^/]*$|(wire|/state_checksum|/item)\\.c$")
 foreach(target cake_simenv cake_storage cake_disk cake_sqlite cake_lmdb cake_node cake_store cake_types cake_register
-               cake_group cake_resp cake_sim datacake_app)
+               cake_group cake_resp cake_sim cake_http datacake_app)
   get_target_property(others ${target} SOURCES)
   list(FILTER others EXCLUDE REGEX "${parsers}")
   set_source_files_properties(${others} TARGET_DIRECTORY ${target} PROPERTIES COMPILE_OPTIONS -O0)

@@ -36,6 +36,10 @@ target_link_libraries(interfaces-driver PRIVATE cake_all)
 add_executable(groups-host groups/host.c)
 target_link_libraries(groups-host PRIVATE cake_all)
 
+# endpoint_test.py builds clusters of this program, which embeds a node with the operator's endpoint.
+add_executable(http-program http/program.c)
+target_link_libraries(http-program PRIVATE cake_http cake_all)
+
 # group_nodes.py runs the node of the soak test, which a build without tests leaves out.
 add_custom_target(group-nodes ALL)
 add_dependencies(group-nodes soak-group-node)

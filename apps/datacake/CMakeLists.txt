@@ -4,19 +4,13 @@ file(GLOB sources CONFIGURE_DEPENDS *.c */*.c */*/*.c)
 set(tests ${sources})
 list(FILTER sources EXCLUDE REGEX "(_test|/main)\\.c$")
 list(FILTER tests INCLUDE REGEX "_test\\.c$")
+get_target_property(routes cake_http SOURCES) # See cmake/http.cmake.
+list(REMOVE_ITEM sources ${routes})
 
-# The web UI and the OpenAPI description are built into the program.
-file(GLOB page_files CONFIGURE_DEPENDS server/page/*)
-set(embedded ${CMAKE_CURRENT_BINARY_DIR}/embedded.c)
-add_custom_command(OUTPUT ${embedded}
-  COMMAND ${CMAKE_COMMAND} -DSERVER=${CMAKE_CURRENT_SOURCE_DIR}/server -DOUTPUT=${embedded}
-    -P ${CMAKE_CURRENT_SOURCE_DIR}/server/embed.cmake
-  DEPENDS ${page_files} server/openapi.json server/embed.cmake VERBATIM)
-
-add_library(datacake_app STATIC ${sources} ${embedded})
+add_library(datacake_app STATIC ${sources})
 target_include_directories(datacake_app PUBLIC ${CMAKE_CURRENT_SOURCE_DIR}) # for the folders in it
 target_compile_options(datacake_app PUBLIC -UNDEBUG) # Assertions stay on in release builds.
-target_link_libraries(datacake_app PUBLIC cake_datadir cake_resp cake_group cake_register cake_users cake_types cake_uv cake_sqlite cake_lmdb cake_segments cake_sim
+target_link_libraries(datacake_app PUBLIC cake_http cake_datadir cake_resp cake_group cake_register cake_users cake_types cake_uv cake_sqlite cake_lmdb cake_segments cake_sim
   cake::HTTP_PARSER cake::UV cake::OPENSSL cake::HIREDIS cake::JANSSON cake::XXHASH cake::ZLIB cake::ZSTD
   cake::CURL cake::EXPAT)
 if(TARGET cake::ALLOCATOR)

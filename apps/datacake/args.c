@@ -412,21 +412,6 @@ int args_setting_number(const args_t *args, const char *name, uint64_t *out)
     return read_number(args, name, args_value(args, name, flag->fallback), flag->least, flag->most, out);
 }
 
-static uint64_t parse_hex(const char *text, size_t digits)
-{
-    return strlen(text) == digits && strspn(text, "0123456789abcdefABCDEF") == digits ? strtoull(text, NULL, 16) : 0;
-}
-
-uint64_t parse_group_id(const char *text)
-{
-    return parse_hex(text, 16);
-}
-
-uint32_t parse_token(const char *text)
-{
-    return (uint32_t)parse_hex(text, 8);
-}
-
 int args_time(const args_t *args, const char *name, uint64_t least_ms, uint64_t most_ms, uint64_t *ms)
 {
     const char *text = args_setting(args, name);

@@ -89,10 +89,6 @@ int args_time(const args_t *args, const char *name, uint64_t least_ms, uint64_t 
 /* These two functions use the default and the range from the table of flags. The first one may return NULL. */
 const char *args_setting(const args_t *args, const char *name);
 int args_setting_number(const args_t *args, const char *name, uint64_t *out);
-/* Returns the ID of a group, which is written as 16 hexadecimal digits, or 0 if the text is not such an ID. */
-uint64_t parse_group_id(const char *text);
-/* The same for the token of a listing of losses, which has 8 digits. */
-uint32_t parse_token(const char *text);
 
 /* One line on standard error: "datacake NAME: ...". Returns status. */
 int fail(const args_t *args, int status, const char *format, ...) __attribute__((format(printf, 3, 4)));

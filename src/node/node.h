@@ -175,6 +175,7 @@ struct cake_node {
     cake__node_keys_t keys;
     cake_tls_t *tls;                             /* lent to server and channels; NULL: calls are plain */
     bool is_sealed, has_own_tls, is_tls_by_keys; /* as it was started */
+    char *cert_file, *ca_file;                   /* The node was started with these files. Either path may be NULL. */
     cake__refusal_t refusal;
     struct cake__identity_state *identity;
     cake_timer_t gossip_timer, retry_timer, resolve_timer;

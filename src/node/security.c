@@ -26,6 +26,11 @@ static int tls_of_keys(cake_env_t *env, const cake__node_keys_t *keys, cake_tls_
     return env->ops->tls_open(env, &config, out);
 }
 
+static bool keep_path(cake_node_t *node, const char *path, char **out)
+{
+    return path == NULL || (*out = cake__strdup(node->alloc, path)) != NULL;
+}
+
 int cake__security_start(cake_node_t *node, const cake_node_config_t *config)
 {
     int err = cake__node_keys_copy(&node->keys, config->cluster_keys, config->cluster_key_count);
@@ -33,6 +38,9 @@ int cake__security_start(cake_node_t *node, const cake_node_config_t *config)
         return err;
     node->is_sealed = node->keys.count > 0;
     node->has_own_tls = config->tls != NULL;
+    if (node->has_own_tls && !(keep_path(node, config->tls->cert_file, &node->cert_file) &&
+                               keep_path(node, config->tls->ca_file, &node->ca_file)))
+        return CAKE_ENOMEM;
     if (node->has_own_tls)
         return has_tls(node->env) ? node->env->ops->tls_open(node->env, config->tls, &node->tls) : CAKE_EUNAVAILABLE;
     node->is_tls_by_keys = node->is_sealed && has_tls(node->env);
@@ -44,6 +52,9 @@ void cake__security_free(cake_node_t *node)
     if (node->tls != NULL)
         node->env->ops->tls_close(node->tls);
     node->tls = NULL;
+    cake__free(node->alloc, node->cert_file);
+    cake__free(node->alloc, node->ca_file);
+    node->cert_file = node->ca_file = NULL;
     cake__node_keys_wipe(&node->keys);
 }
 

@@ -106,7 +106,7 @@ static void print_diagnosis(const json_t *diagnosis)
         const json_t *node = json_array_get(nodes, i);
         if (strcmp(text_of(node, "report"), "unsupported") == 0)
             printf("Node %lld is up, but its flags and resources were not checked. It runs an older version or embeds "
-                   "the library.\n",
+                   "the library without the option http.\n",
                    number_of(node, "id"));
     }
     printf("Checked %zu of %zu nodes. Findings: %zu critical, %zu warning, %zu advice.\n",

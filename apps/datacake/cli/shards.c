@@ -336,7 +336,7 @@ static int judge_check(const args_t *args, const json_t *result)
         (void)fail(
             args, EXIT_WARNING,
             "the clients of these nodes were not observed: %s; such a node is down, has restarted, runs an older "
-            "version or embeds the library",
+            "version or embeds the library without the option http",
             ids.failed ? "?" : ids.data);
         text_free(&ids);
         return EXIT_WARNING;

@@ -81,6 +81,11 @@ static void write_line(void *ctx, cake_log_level_t level, const char *message)
             message = last;
         }
     }
+    if (log->target != NULL) {
+        if (log->target->write != NULL)
+            log->target->write(log->target->ctx, level, message);
+        return;
+    }
     char when[40], line[LINE_MAX_BYTES];
     format_time(when, sizeof(when));
     size_t len = 0;

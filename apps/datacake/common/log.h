@@ -21,6 +21,7 @@ typedef struct log_kind {
 typedef struct log {
     cake_log_level_t least;
     bool is_json;
+    const cake_log_t *target; /* If this hook is set, it gets the entries instead of standard error. */
     atomic_bool keeps_errors; /* while starting: errors only go to `kept`, for the one line that says why it failed */
     pthread_mutex_t lock;
     char kept[LOG_KEPT_MAX];         /* the last error, or empty; under the lock, as is the next */

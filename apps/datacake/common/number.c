@@ -16,3 +16,18 @@ int parse_number(const char *text, uint64_t least, uint64_t most, uint64_t *out)
     *out = number;
     return 0;
 }
+
+static uint64_t parse_hex(const char *text, size_t digits)
+{
+    return strlen(text) == digits && strspn(text, "0123456789abcdefABCDEF") == digits ? strtoull(text, NULL, 16) : 0;
+}
+
+uint64_t parse_group_id(const char *text)
+{
+    return parse_hex(text, 16);
+}
+
+uint32_t parse_token(const char *text)
+{
+    return (uint32_t)parse_hex(text, 8);
+}

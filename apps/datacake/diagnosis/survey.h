@@ -14,7 +14,7 @@ typedef enum survey_outcome {
     SURVEY_RECEIVED,
     /* The node is a replica that is dead, has left, or has not been seen since the local node started. */
     SURVEY_DOWN,
-    /* The node is up but offers no reports, because it runs an older version or embeds the library. */
+    /* The node is up but offers no reports, because it runs an older version or is a program without an endpoint. */
     SURVEY_UNSUPPORTED,
     /* Gossip considers the node to be up, but the call has failed. */
     SURVEY_FAILED

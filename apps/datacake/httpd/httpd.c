@@ -47,6 +47,8 @@ void httpd_set_tls(httpd_t *httpd, SSL_CTX *tls)
 
 httpd_stats_t httpd_stats(httpd_t *httpd)
 {
+    if (httpd == NULL)
+        return (httpd_stats_t){0};
     httpd_stats_t stats = {.cut = atomic_load(&httpd->cut_count)};
     for (unsigned i = 0; i < httpd->worker_count; i++)
         stats.connections += atomic_load(&httpd->workers[i].connection_count);

@@ -75,7 +75,7 @@ typedef struct httpd_stats {
     uint64_t cut; /* as too slow, or by a handler */
 } httpd_stats_t;
 
-httpd_stats_t httpd_stats(httpd_t *httpd);
+httpd_stats_t httpd_stats(httpd_t *httpd); /* NULL allowed */
 
 /* ---- a request: from begin to end, on its worker ----------------------------------------------------------------- */
 

@@ -1,4 +1,5 @@
 /* worker.c: a thread with a loop, and the connections that it serves. Other threads reach it by its list `woken`. */
+#include "common/threads.h"
 #include "httpd/connection.h"
 
 #include <errno.h>
@@ -105,6 +106,12 @@ static void *run(void *arg)
     return NULL;
 }
 
+static void *run_thread(void *worker)
+{
+    thread_use_c_locale();
+    return run(worker);
+}
+
 int worker_start(worker_t *worker, httpd_t *httpd)
 {
     worker->httpd = httpd;
@@ -122,7 +129,7 @@ int worker_start(worker_t *worker, httpd_t *httpd)
     uv_prepare_init(&worker->loop, &worker->before_sleep);
     uv_prepare_start(&worker->before_sleep, before_sleep);
     pthread_mutex_init(&worker->lock, NULL);
-    err = pthread_create(&worker->thread, NULL, run, worker);
+    err = pthread_create(&worker->thread, NULL, run_thread, worker);
     if (err == 0)
         return 0;
     close_handles(worker);

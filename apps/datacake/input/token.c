@@ -31,6 +31,18 @@ static int take_line(tokens_t *tokens, char *line, char message[PLAIN_MESSAGE_MA
     return 0;
 }
 
+int tokens_set(const char *token, tokens_t *tokens, char message[PLAIN_MESSAGE_MAX])
+{
+    char line[TOKEN_MAX + 2];
+    snprintf(line, sizeof line, "%s", token);
+    *tokens = (tokens_t){.count = 0};
+    const int err = take_line(tokens, line, message);
+    explicit_bzero(line, sizeof line);
+    if (err != 0 || (tokens->count == 1 && strcmp(tokens->tokens[0], token) == 0))
+        return err;
+    return refuse(message, "a token must not be empty, or contain spaces or control characters");
+}
+
 int tokens_read(const char *path, tokens_t *tokens, char message[PLAIN_MESSAGE_MAX])
 {
     text_t text = TEXT_INIT(0);

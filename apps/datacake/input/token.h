@@ -16,6 +16,8 @@ typedef struct tokens {
 /* Reads a token a line; empty ones and comments (# ...) may stand between them. 0, or an error with the reason in
  * message, which never shows what the file holds. */
 int tokens_read(const char *path, tokens_t *tokens, char message[PLAIN_MESSAGE_MAX]);
+/* Works like tokens_read for a single token, which must have no surrounding spaces. */
+int tokens_set(const char *token, tokens_t *tokens, char message[PLAIN_MESSAGE_MAX]);
 /* Takes as long for a wrong token as for a right one. */
 bool tokens_have(const tokens_t *tokens, const char *given);
 

@@ -1,8 +1,10 @@
 /* serve.c: `datacake serve`: a node, its store, registers and HTTP side, from start to the end of the process. */
 #include "common/output.h"
+#include "conversion/private_port.h"
 #include "conversion/record.h"
 #include "server/configuration.h"
 #include "server/admin/report.h"
+#include "server/admin/server_host.h"
 #include "server/admin/settings_service.h"
 #include "server/addresses.h"
 #include "server/check.h"
@@ -272,18 +274,6 @@ static int open_http(server_t *server)
     return 0;
 }
 
-/* Where others reach the HTTP side: behind a wildcard, that is where they reach the node. */
-static void tell_address(const server_t *server, char out[HTTPD_ADDRESS_MAX])
-{
-    cake_addr_t http, node;
-    snprintf(out, HTTPD_ADDRESS_MAX, "%s", server->http_address);
-    if (!address_is_wildcard(out) || cake_addr_parse(out, &http) != 0 ||
-        cake_addr_parse(cake_node_address(server->node), &node) != 0)
-        return;
-    node.port = http.port;
-    cake_addr_format(&node, out);
-}
-
 int server_describe_configuration(server_t *server)
 {
     const char *listen = args_setting(server->args, "listen");
@@ -319,7 +309,13 @@ static int start_http(server_t *server)
         .registers = server->registers,
         .groups = server->redis.groups,
         .data_dir = is_in_memory(server) ? NULL : server->datadir.path,
-        .args = server->args,
+        .host = &server_host,
+        .certificate_files = {[CERTIFICATE_NODE] = args_value(server->args, "tls-cert", NULL),
+                              [CERTIFICATE_CA] = args_value(server->args, "tls-ca", NULL),
+                              [CERTIFICATE_HTTP] = args_value(server->args, "http-cert", NULL),
+                              [CERTIFICATE_REDIS] = args_value(server->args, "redis-cert", NULL)},
+        .max_process_bytes = server->max_process_mib << 20,
+        .max_memory_policy = args_setting(server->args, "redis-maxmemory-policy"),
         .diagnosis = &server->diagnosis,
         .modes = &server->modes,
         .routes = http_routes,
@@ -339,10 +335,8 @@ static int start_http(server_t *server)
         .on_ready = server_say_ready,
         .arg = server,
     };
-    char address[HTTPD_ADDRESS_MAX], published[sizeof(address) + 8];
-    tell_address(server, address);
-    snprintf(published, sizeof(published), "%s%s", server->certificate == NULL ? "" : "https://", address);
-    int err = cake_node_publish(server->node, "http", published, strlen(published)); /* first: whoever asks finds it */
+    /* first: whoever asks finds it */
+    int err = http_publish_address(server->node, server->http_address, server->certificate != NULL);
     if (err == 0)
         err = http_start(&options, server->http_socket, &server->http);
     if (err == 0) {
@@ -410,6 +404,8 @@ static void stop(server_t *server)
     cake__cluster_settings_stop(server->settings.replica);
     http_quiesce(server->http); /* /metrics reads from the Redis port. */
     report_service_stop(server->http);
+    if (server->http != NULL)
+        replica_port_close(&server->http->options);
     settings_service_stop(server->http);
     cake__cluster_settings_free(server->settings.replica);
     cake_redis_close(server->redis.redis);

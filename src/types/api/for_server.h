@@ -39,7 +39,7 @@ int cake__stored_keyspace_add_page(cake__stored_keyspace_t *keyspace, cake_slice
 int cake__stored_keyspace_read(const cake__stored_keyspace_t *keyspace);
 
 /* Works like cake_counter_set_async. If options->as_of is set, a counter that exists keeps its value. */
-int cake__counter_write_async(cake_types_t *types, cake_key_t key, int64_t value, const cake_write_options_t *options,
-                              cake_counter_fn fn, void *arg);
+CAKE_API int cake__counter_write_async(cake_types_t *types, cake_key_t key, int64_t value,
+                                       const cake_write_options_t *options, cake_counter_fn fn, void *arg);
 
 #endif

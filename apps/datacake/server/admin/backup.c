@@ -1,17 +1,16 @@
 /* admin/backup.c serves GET /backup in two steps.
  *
- * 1. The request is suspended while a thread lets the node catch up (backup_catch_up.h) and has a snapshot taken
- *    (backup_staging.h). A failure in this step becomes an ordinary error response.
+ * 1. The request is suspended while a thread lets the host (host.h) take a snapshot. A failure in this step becomes an
+ *    ordinary error response.
  * 2. The HTTP worker sends the snapshot as fast as the client reads it. The snapshot is a copy, so a slow client holds
  *    no transaction open, and the idle timeout disconnects a client that stops reading.
- * 3. The sharded keyspaces follow, and are never on the disk of this node. A thread fetches each chunk.
+ * 3. The sharded keyspaces follow, and are never on the disk of a server. A thread fetches each chunk.
  *
  * A node runs one backup at a time, so its disk holds at most one snapshot. While request->own is set, the request
  * owns http->is_backing_up. */
 #include "server/admin/backup.h"
 
-#include "conversion/record.h"
-#include "server/admin/backup_catch_up.h"
+#include "server/admin/host.h"
 
 #include <errno.h>
 #include <pthread.h>
@@ -38,40 +37,13 @@ static void block_file_size_signal(void)
     pthread_sigmask(SIG_BLOCK, &signals, NULL);
 }
 
-static const char *explain_export(backup_job_t *job)
-{
-    snprintf(job->staging.message, sizeof job->staging.message, "cannot back up the sharded keyspaces: %.1000s",
-             job->outcome.message);
-    return job->staging.message;
-}
-
-static const char *next_chunk(void *arg, uint64_t number, cake_slice_t *chunk)
-{
-    backup_job_t *job = arg;
-    (void)number;
-    if (!http_enter(job->http))
-        return "the node is stopping; run the backup again later, or back up another node";
-    const int err = cake_shard_export_next(job->shards, chunk, &job->outcome);
-    http_leave(job->http);
-    return err == 0 ? NULL : explain_export(job);
-}
-
-/* The snapshot must not name a sharded keyspace that the export lacks. An export checks that itself. */
-static int add_shards(backup_job_t *job)
-{
-    if (job->shards != NULL)
-        tar_packer_add_chunks(job->archive, next_chunk, job);
-    if (job->shards != NULL || cake_store_shard_count(job->http->options.store, NULL) == 0)
-        return 0;
-    snprintf(job->staging.message, sizeof job->staging.message,
-             "a sharded keyspace was created during the backup; run the backup again");
-    return CAKE_ECONFLICT;
-}
-
 void backup_close(backup_job_t *job)
 {
     tar_packer_close(job->archive);
     cake_shard_export_close(job->shards);
+    free(job->chunk.data);
+    if (job->keeps_staging)
+        cake__datadir_remove_staging(job->staging.data_dir, job->staging.node_id);
 }
 
 int backup_prepare(http_t *http, backup_job_t *job, bool (*is_canceled)(void *arg), void *arg)
@@ -83,26 +55,12 @@ int backup_prepare(http_t *http, backup_job_t *job, bool (*is_canceled)(void *ar
                                .arg = arg};
     block_file_size_signal();
     cake__datadir_remove_staging(job->staging.data_dir, job->staging.node_id);
-    const unsigned deletions = atomic_load(&http->options.modes->deletions);
     job->http = http;
     job->outcome = (cake_cluster_outcome_t)CAKE_CLUSTER_OUTCOME_INIT;
-    int err = cake_shard_export_open(http->options.node, is_canceled, arg, &job->shards, &job->outcome);
-    if (err != 0)
-        (void)explain_export(job);
-    if (err == 0)
-        err = backup_catch_up(&http->options, &job->staging, job->warnings);
-    if (err == 0)
-        err = staging_take_snapshot(&job->staging, &job->archive);
+    const int err = http->options.host->take_backup(job);
     if (err == 0 || strstr(job->staging.message, CAKE__SNAPSHOT_NEEDS_REPAIR) != NULL)
         atomic_store(&http->has_damaged_snapshot, err != 0);
-    if (err == 0)
-        err = add_shards(job);
-    cake__datadir_remove_staging(job->staging.data_dir, job->staging.node_id);
-    if (err != 0 || deletions == atomic_load(&http->options.modes->deletions))
-        return err;
-    snprintf(job->staging.message, sizeof job->staging.message,
-             "datacake convert has moved keys during the snapshot, which may lack them; run the backup again");
-    return CAKE_ECONFLICT;
+    return err;
 }
 
 static void *prepare_archive(void *arg)
@@ -199,7 +157,7 @@ httpd_next_t backup_send(request_t *request)
     http_t *http = request->http;
     const backup_job_t *job = request->own;
     if (request->is_started && request->answer.err == 0)
-        return send_archive(request, job->shards != NULL ? 0 : tar_packer_left(job->archive));
+        return send_archive(request, tar_packer_expects_chunks(job->archive) ? 0 : tar_packer_left(job->archive));
     if (request->is_started) {
         release_job(request);
         return request_answer_error(request);

@@ -12,15 +12,17 @@ typedef struct backup_job {
     tar_packer_t *archive;
     /* The archive reads the sharded keyspaces from this export, which is NULL if there are none. */
     cake_shard_export_t *shards;
+    /* The archive of a program instead reads each chunk from the staging directory, which backup_close removes. */
+    cake__chunk_file_t chunk;
+    bool keeps_staging;
     cake_cluster_outcome_t outcome;
     http_t *http;
     bool has_sent_failure;
 } backup_job_t;
 
 /* Lets the node catch up, and takes a snapshot. The call blocks. The caller must be inside http_enter, and must own
- * http->is_backing_up until it has called backup_close, also after an error. Returns the result of
- * staging_take_snapshot or cake_shard_export_open, or CAKE_ECONFLICT with a message if a conversion has moved keys
- * meanwhile. */
+ * http->is_backing_up until it has called backup_close, also after an error. Returns the result of the host's
+ * take_backup (host.h). */
 int backup_prepare(http_t *http, backup_job_t *job, bool (*is_canceled)(void *arg), void *arg);
 void backup_close(backup_job_t *job);
 

@@ -12,7 +12,6 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/statvfs.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
@@ -20,18 +19,7 @@
 #include <datacake/lmdb.h>
 #include <datacake/sqlite.h>
 
-/* A snapshot is abandoned when less space than this is free, so that the node's own writes do not find a full disk. */
-#define RESERVED_MIB 64u
-#define WATCH_MS     10
-
-static bool is_disk_low(const char *staging_dir)
-{
-    char parent[CAKE__DATADIR_STAGING_MAX];
-    struct statvfs disk;
-    snprintf(parent, sizeof parent, "%.*s", (int)(strrchr(staging_dir, '/') - staging_dir), staging_dir);
-    return statvfs(parent, &disk) == 0 && disk.f_blocks != 0 &&
-           (uint64_t)disk.f_bavail * disk.f_frsize < (uint64_t)RESERVED_MIB << 20;
-}
+#define WATCH_MS 10
 
 /* ---- Fetching parts from the cluster ----------------------------------------------------------------------------- */
 
@@ -57,7 +45,7 @@ static void find_part(const staging_t *staging, const char *name, char path[PART
 static int write_unless_low(cake_storage_t *storage, const cake_batch_t *batch)
 {
     const part_fetch_t *fetch = (const part_fetch_t *)storage->ops;
-    return is_disk_low(fetch->dir) ? CAKE_ENOSPC : fetch->inner->write(storage, batch);
+    return staging_lacks_room(fetch->dir, 0) ? CAKE_ENOSPC : fetch->inner->write(storage, batch);
 }
 
 static int open_part(const char *path, cake_storage_t **storage, void *arg)
@@ -67,7 +55,7 @@ static int open_part(const char *path, cake_storage_t **storage, void *arg)
     cake_lmdb_options_t lmdb = CAKE_LMDB_OPTIONS_INIT;
     sqlite.lanes = lmdb.lanes = 1;
     sqlite.cache_mib = 1;
-    if (is_disk_low(fetch->dir))
+    if (staging_lacks_room(fetch->dir, 0))
         return CAKE_ENOSPC;
     const int err = fetch->is_lmdb ? cake_lmdb_open(path, &lmdb, storage) : cake_sqlite_open(path, &sqlite, storage);
     if (err != 0)
@@ -174,7 +162,7 @@ static int watch_child(staging_t *staging, const char *dir, pid_t child, int err
             snprintf(staging->message + kept, sizeof staging->message - kept, "%.*s", (int)len, piece);
         if (err != 0 || len == 0)
             continue;
-        err = staging->is_canceled(staging->arg) ? CAKE_ECLOSED : is_disk_low(dir) ? CAKE_ENOSPC : 0;
+        err = staging->is_canceled(staging->arg) ? CAKE_ECLOSED : staging_lacks_room(dir, 0) ? CAKE_ENOSPC : 0;
         if (err != 0)
             kill(child, SIGTERM);
     }
@@ -225,13 +213,8 @@ int staging_take_snapshot(staging_t *staging, tar_packer_t **archive)
     char dir[CAKE__DATADIR_STAGING_MAX];
     cake__datadir_find_staging(staging->data_dir, staging->node_id, dir);
     staging->message[0] = 0;
-    int err = is_disk_low(dir) ? CAKE_ENOSPC : run_child(staging, dir);
+    int err = staging_lacks_room(dir, 0) ? CAKE_ENOSPC : run_child(staging, dir);
     if (err == 0 && (*archive = tar_packer_open(dir)) == NULL)
         err = report_errno(staging, "open its snapshot", errno);
-    if (err == CAKE_ENOSPC)
-        snprintf(staging->message, sizeof staging->message,
-                 "the node's disk has no room for a temporary copy of its data plus %u MiB; free some space, or link "
-                 "%.900s/" CAKE__DATADIR_STAGING " to a directory on another disk",
-                 RESERVED_MIB, staging->data_dir);
-    return err;
+    return err == CAKE_ENOSPC ? staging_report_no_room(staging) : err;
 }

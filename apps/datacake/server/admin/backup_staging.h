@@ -33,6 +33,11 @@ typedef struct staging {
     cake_cluster_outcome_t fetch;
 } staging_t;
 
+/* Returns whether this many more bytes would leave too little space on the disk of the staging directory. */
+bool staging_lacks_room(const char *staging_dir, uint64_t bytes);
+/* Sets the message about that lack, and returns CAKE_ENOSPC. */
+int staging_report_no_room(staging_t *staging);
+
 /* Fetches the registers or the consistent databases from the cluster, so that the snapshot takes them instead of the
  * node's own files. part is a flag of cake_backup. The call blocks. Returns 0 or an error of cake_backup. */
 int staging_fetch_part(staging_t *staging, cake_node_t *node, unsigned part, bool is_lmdb);

@@ -2,7 +2,7 @@
 
 #include "conversion/record.h"
 #include "server/admin/diagnosis.h"
-#include "server/admin/mode_change.h"
+#include "server/admin/host.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -37,7 +37,7 @@ static void *run_conversion(void *arg)
     request_t *request = arg;
     http_t *http = request->http;
     convert_job_t *job = request->own;
-    job->has_succeeded = mode_change_convert(http, &job->request, &job->result);
+    job->has_succeeded = http->options.host->convert(http, &job->request, &job->result);
     atomic_store(&http->options.diagnosis->is_converting, false);
     http_leave(http);
     request_done(&(cake_result_t){.message = ""}, request);
@@ -67,6 +67,12 @@ httpd_next_t convert_finish(request_t *request)
     conversion_request_t wanted;
     if (request->is_started)
         return send_result(request);
+    if (request->http->options.host->convert == NULL) {
+        request_refuse(request, 501, "not_understood",
+                       "this node is a program, whose options fix the modes of its Redis databases; only a cluster of "
+                       "servers can convert a database");
+        return request_error(request, 0, NULL);
+    }
     if (!read_query(request, &wanted))
         return request_error(request, CAKE_EINVAL,
                              "the query must have db=0 to 15, and either from or to with the value data, cache or "

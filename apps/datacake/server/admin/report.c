@@ -2,14 +2,10 @@
 #include "server/admin/report.h"
 
 #include "common/clock.h"
-#include "common/json_fields.h"
-#include "conversion/private_port.h"
-#include "conversion/record.h"
 #include "diagnosis/findings.h"
 #include "resp/modes/consistent/shards/for_server.h"
-#include "server/admin/diagnosis.h"
 #include "server/http/health.h"
-#include "server/admin/settings_change.h"
+#include "server/admin/host.h"
 #include "server/admin/shard_check.h"
 #include "server/metrics/resources.h"
 #include "store/for_server.h"
@@ -175,39 +171,9 @@ static json_t *report_quotas(const http_t *http)
     if (cake_redis_stats(options->redis, &redis) != 0)
         return quotas;
     add_quota(quotas, "--redis-max-clients", redis.clients, redis.max_clients);
-    const char *policy = args_setting(options->args, "redis-maxmemory-policy");
-    if (strcasecmp(policy, "noeviction") == 0 && redis.consistent_evicted_keys == 0)
+    if (strcasecmp(options->max_memory_policy, "noeviction") == 0 && redis.consistent_evicted_keys == 0)
         add_quota(quotas, "--redis-maxmemory", redis.consistent_bytes, redis.consistent_max_bytes);
     return quotas;
-}
-
-/* Every user may read a diagnosis, so the report has only the names of the settings. */
-static json_t *report_settings(const http_options_t *options)
-{
-    json_t *description = node_settings_describe(options->settings, options->redis), *setting;
-    json_t *overridden = json_array(), *stored = json_array();
-    bool is_rotating = false;
-    size_t i;
-    json_array_foreach(json_object_get(description, "settings"), i, setting)
-    {
-        if (json_object_get(setting, "configured") != NULL)
-            json_array_append(overridden, json_object_get(setting, "name"));
-        if (strcmp(text_of(setting, "source"), "cluster") == 0)
-            json_array_append(stored, json_object_get(setting, "name"));
-        is_rotating |= strcmp(text_of(setting, "name"), "previous-" PASSWORD_SETTING) == 0;
-    }
-    json_t *report = json_pack("{s:o,s:o,s:b,s:b}", "stored", stored, "overridden", overridden, "is_rotating",
-                               is_rotating, "has_problem", json_object_get(description, "problem") != NULL);
-    json_decref(description);
-    return report;
-}
-
-static json_t *report_configuration(const http_options_t *options)
-{
-    pthread_mutex_lock(&options->settings->lock);
-    json_t *report = json_deep_copy(options->diagnosis->configuration);
-    pthread_mutex_unlock(&options->settings->lock);
-    return report;
 }
 
 static json_t *report_stops(cake_redis_t *redis)
@@ -264,14 +230,16 @@ json_t *report_create(http_t *http, const json_t *body)
     json_t *findings = json_array();
     cake_health_t health;
     health_read(http, &health, add_finding, findings);
-    return json_pack("{s:o,s:o,s:o,s:o,s:o,s:o,s:o,s:o,s:o,s:o*,s:o*,s:o*,s:o,s:o}", "findings", findings,
-                     "configuration", report_configuration(options), "store", report_store(options->store), "lag_ms",
-                     report_lag(options->store), "resources", report_resources(http), "quotas", report_quotas(http),
-                     "certificates", report_certificates(http), "registers",
-                     report_registers(options->registers, health.registers), "groups", report_groups(options->groups),
-                     "group_host", report_group_host(options), "redis", report_redis(options->redis), "backups",
-                     report_backups(http), "settings", report_settings(options), "modes",
-                     record_report(options, atomic_load(&options->diagnosis->is_converting)));
+    json_t *report = json_pack(
+        "{s:o,s:o,s:o,s:o,s:o,s:o,s:o,s:o,s:o*,s:o*,s:o*}", "findings", findings, "store", report_store(options->store),
+        "lag_ms", report_lag(options->store), "resources", report_resources(http), "quotas", report_quotas(http),
+        "certificates", report_certificates(http), "registers", report_registers(options->registers, health.registers),
+        "groups", report_groups(options->groups), "group_host", report_group_host(options), "redis",
+        report_redis(options->redis), "backups", report_backups(http));
+    if (json_object_update_new(report, options->host->report(http)) == 0)
+        return report;
+    json_decref(report);
+    return NULL;
 }
 
 static void serve_json(cake_rpc_call_t *call, http_t *http, report_fn serve)
@@ -308,7 +276,7 @@ static void serve_shard_check(cake_rpc_call_t *call, void *http)
 
 static void serve_settings_check(cake_rpc_call_t *call, void *http)
 {
-    serve_json(call, http, settings_serve_check);
+    serve_json(call, http, ((const http_t *)http)->options.host->check_settings);
 }
 
 static void serve_mode_change(cake_rpc_call_t *call, void *arg)
@@ -318,7 +286,7 @@ static void serve_mode_change(cake_rpc_call_t *call, void *arg)
     const uint8_t *bytes = body.data;
     int err = body.len < 2 || bytes[0] >= CHANGE_COUNT || bytes[1] >= CAKE_REDIS_DBS_MAX ? CAKE_EINVAL : CAKE_ECLOSED;
     if (err != CAKE_EINVAL && http_enter(http)) {
-        err = record_change(&http->options, (mode_change_t)bytes[0], bytes[1]);
+        err = http->options.host->record_change(&http->options, (mode_change_t)bytes[0], bytes[1]);
         http_leave(http);
     }
     if (err != 0)
@@ -330,17 +298,17 @@ static void serve_mode_change(cake_rpc_call_t *call, void *arg)
 int report_service_start(http_t *http)
 {
     static const cake_rpc_method_t methods[] = {{"report", serve_report, CAKE_RPC_BLOCKING},
+                                                {"shard-check", serve_shard_check, CAKE_RPC_BLOCKING},
                                                 {"record-mode", serve_mode_change, CAKE_RPC_BLOCKING},
-                                                {"settings-check", serve_settings_check, CAKE_RPC_BLOCKING},
-                                                {"shard-check", serve_shard_check, CAKE_RPC_BLOCKING}};
-    const cake_rpc_service_t service = {.name = SERVICE_NAME, .methods = methods, .count = 4, .arg = http};
+                                                {"settings-check", serve_settings_check, CAKE_RPC_BLOCKING}};
+    /* Servers recognize a program by its lack of the last two methods. */
+    const size_t count = http->options.host->check_settings != NULL ? 4 : 2;
+    const cake_rpc_service_t service = {.name = SERVICE_NAME, .methods = methods, .count = count, .arg = http};
     return cake_node_add_service(http->options.node, &service);
 }
 
 void report_service_stop(http_t *http)
 {
-    if (http == NULL)
-        return;
-    (void)cake_node_remove_service(http->options.node, SERVICE_NAME); /* The start may have failed to add it. */
-    replica_port_close(&http->options);
+    if (http != NULL)
+        (void)cake_node_remove_service(http->options.node, SERVICE_NAME); /* The start may have failed to add it. */
 }

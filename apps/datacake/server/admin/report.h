@@ -23,6 +23,7 @@
  *              "checks_prefixes": whether a change of the strong prefixes has closed databases,
  *              "hidden": [{"db": 0, "mode": "data", "advice": "...", "is_held": true}]}}
  *
+ * A program that embeds the library sends no "modes".
  * Version 0.3.0 sends no findings, and derives its own from "store", "registers", "groups" and "redis". */
 #ifndef DATACAKE_APP_SERVER_ADMIN_REPORT_H
 #define DATACAKE_APP_SERVER_ADMIN_REPORT_H

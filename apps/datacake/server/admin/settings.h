@@ -1,4 +1,4 @@
-/* admin/settings.h serves the routes below /cluster/settings. settings_change.h makes the changes. */
+/* admin/settings.h serves the routes below /cluster/settings. The host (host.h) makes the changes. */
 #ifndef DATACAKE_APP_SERVER_ADMIN_SETTINGS_H
 #define DATACAKE_APP_SERVER_ADMIN_SETTINGS_H
 

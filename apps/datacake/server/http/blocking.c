@@ -1,5 +1,6 @@
 /* http/blocking.c runs the blocking calls on sharded keyspaces. Such a call can wait seconds for a silent replica, so
  * it must not run on a worker, which many connections share. A thread exits when the queue of its pool is empty. */
+#include "common/threads.h"
 #include "server/http/request.h"
 
 #include <datacake/shards.h>
@@ -25,6 +26,7 @@ static request_t *take_next(http_t *http, blocking_pool_t *pool)
 /* The server exists only as long as a request is suspended, so the thread takes the next request before it resumes. */
 static void *run_calls(void *first)
 {
+    thread_use_c_locale();
     for (request_t *request = first, *next; request != NULL; request = next) {
         http_t *http = request->http;
         request->blocking.result = atomic_load(&http->is_stopping) ? CAKE_ECLOSED : request->blocking.call(request);

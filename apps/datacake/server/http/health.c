@@ -16,7 +16,7 @@ static const cake_signal_state_t stopping = {CAKE_ECLOSED, "this node is stoppin
 
 static void note_readiness(http_t *http, const cake_signal_state_t *readiness)
 {
-    if (readiness->err == 0 && !atomic_exchange(&http->was_ready, true))
+    if (readiness->err == 0 && !atomic_exchange(&http->was_ready, true) && http->options.on_ready != NULL)
         http->options.on_ready(http->options.arg);
 }
 

@@ -1,4 +1,5 @@
 /* http.c: the REST side as a whole: its start, what it does once a second, and how it ends. */
+#include "common/address.h"
 #include "server/http/group_metrics.h"
 #include "server/http/move_events.h"
 #include "server/http/certificate.h"
@@ -135,6 +136,21 @@ static void log_failed_start(const http_options_t *options, int error)
              error == EAGAIN ? "; raise the limits on memory (ulimit -d and -v) or threads (ulimit -u)" : "");
 }
 
+/* Where others reach the HTTP side: behind a wildcard, that is where they reach the node. */
+int http_publish_address(cake_node_t *node, const char *bound, bool is_encrypted)
+{
+    char address[HTTPD_ADDRESS_MAX], published[sizeof(address) + 8];
+    cake_addr_t http, reachable;
+    snprintf(address, sizeof(address), "%s", bound);
+    if (address_is_wildcard(bound) && cake_addr_parse(bound, &http) == 0 &&
+        cake_addr_parse(cake_node_address(node), &reachable) == 0) {
+        reachable.port = http.port;
+        cake_addr_format(&reachable, address);
+    }
+    snprintf(published, sizeof(published), "%s%s", is_encrypted ? "https://" : "", address);
+    return cake_node_publish(node, "http", published, strlen(published));
+}
+
 int http_start(const http_options_t *options, int socket, http_t **out)
 {
     *out = NULL;
@@ -143,8 +159,10 @@ int http_start(const http_options_t *options, int socket, http_t **out)
         return CAKE_ENOMEM;
     http->options = *options;
     char address[HTTPD_ADDRESS_MAX];
-    httpd_address(socket, address);
-    snprintf(http->address, sizeof(http->address), "%s%s", options->certificate == NULL ? "" : "https://", address);
+    if (socket >= 0) {
+        httpd_address(socket, address);
+        snprintf(http->address, sizeof(http->address), "%s%s", options->certificate == NULL ? "" : "https://", address);
+    }
     http->started_ms = monotonic_ms();
     http->started_wall_ms = wall_ms();
     http->node_id = cake_node_id(options->node);
@@ -202,8 +220,7 @@ void http_set_certificate(http_t *http, SSL_CTX *certificate)
 
 void http_note_certificate(http_t *http, certificate_use_t use)
 {
-    static const char *const flags[CERTIFICATE_USES] = {"tls-cert", "tls-ca", "http-cert", "redis-cert"};
-    const char *path = args_value(http->options.args, flags[use], NULL);
+    const char *path = http->options.certificate_files[use];
     atomic_store(&http->certificate_expiry[use], path == NULL ? 0 : certificate_expiry(path));
 }
 

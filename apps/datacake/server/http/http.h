@@ -19,8 +19,10 @@ typedef struct http http_t;
     "registers are disabled on this node because its disk was nearly full at startup; free some disk space and "       \
     "restart the node"
 
+/* Publishes the result of httpd_address to the other nodes. Returns the result of cake_node_publish. */
+int http_publish_address(cake_node_t *node, const char *bound, bool is_encrypted);
 /* Creates the server for a socket of httpd_listen. Clients wait in the socket's queue until http_accept, so the caller
- * can apply its settings first. Errors: CAKE_ENOMEM, CAKE_EINTERNAL. */
+ * can apply its settings first. With the socket -1, the server has no clients. Errors: CAKE_ENOMEM, CAKE_EINTERNAL. */
 int http_start(const http_options_t *options, int socket, http_t **out);
 /* Begins to serve clients. The server owns the socket, also after an error. Errors: CAKE_ENOMEM, CAKE_EIO. */
 int http_accept(http_t *http, int socket);
@@ -33,14 +35,6 @@ void http_set_users(http_t *http, cake_users_t *users);
 void http_set_max_value(http_t *http, uint64_t bytes);
 /* For new connections; those that are there go on with the old one. Retains it. */
 void http_set_certificate(http_t *http, SSL_CTX *certificate);
-
-typedef enum certificate_use {
-    CERTIFICATE_NODE,
-    CERTIFICATE_CA,
-    CERTIFICATE_HTTP,
-    CERTIFICATE_REDIS,
-    CERTIFICATE_USES
-} certificate_use_t;
 
 /* Records the expiry time of a certificate file. Call this function after the node has reloaded the file successfully.
  * A renewed file that the node has not loaded must not silence the alert about the certificate that is still in use. */

@@ -211,8 +211,7 @@ static json_t *add_redis_port(const http_options_t *options, json_t *node)
         return node;
     cake_addr_format(&addr, address);
     json_object_set_new(node, "redis", json_string(address));
-    json_object_set_new(node, "redis_tls",
-                        json_boolean(options->args != NULL && args_has(options->args, "redis-cert")));
+    json_object_set_new(node, "redis_tls", json_boolean(options->certificate_files[CERTIFICATE_REDIS] != NULL));
     return node;
 }
 

@@ -128,7 +128,7 @@ static void explain_failure(request_t *request, int err)
     else if (err == CAKE_EUNAVAILABLE)
         request_refuse(request, 501, "not_understood",
                        "node %u accepts no relayed requests, because it is starting, is older than version 0.5.0 or "
-                       "embeds the library; send the request to its own HTTP port",
+                       "embeds the library without the option http; send the request to its own HTTP port",
                        id);
     else if (err == CAKE_ECONFLICT)
         request_refuse(request, 503, "unavailable", "the address of node %u leads to another node; check its --public",

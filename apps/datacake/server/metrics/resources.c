@@ -77,13 +77,6 @@ uint64_t resources_machine_memory(void)
     return lower_limit(cgroup_memory_limit(), pages > 0 ? (uint64_t)pages * (uint64_t)sysconf(_SC_PAGESIZE) : 0);
 }
 
-static uint64_t memory_limit(const args_t *args)
-{
-    uint64_t flag_mib = 0;
-    (void)args_number(args, "max-process-memory-mib", 0, UINT32_MAX, &flag_mib); /* The start has validated it. */
-    return lower_limit(flag_mib << 20, resources_machine_memory());
-}
-
 /* A process that has reached its limit cannot open the directory. */
 static uint64_t count_open_files(uint64_t limit)
 {
@@ -108,7 +101,7 @@ void resources_read(const http_options_t *options, resources_t *out)
     struct statvfs disk;
     (void)getrlimit(RLIMIT_NOFILE, &files);
     *out = (resources_t){.resident_bytes = resources_resident_bytes(),
-                         .memory_limit_bytes = memory_limit(options->args),
+                         .memory_limit_bytes = lower_limit(options->max_process_bytes, resources_machine_memory()),
                          .open_files = count_open_files(files.rlim_cur),
                          .max_files = files.rlim_cur};
     if (options->data_dir == NULL || statvfs(options->data_dir, &disk) != 0 || disk.f_blocks == 0)

@@ -16,6 +16,14 @@
 #include "server/options/node_settings.h"
 #include "server/options/redis_modes.h"
 
+typedef enum certificate_use {
+    CERTIFICATE_NODE,
+    CERTIFICATE_CA,
+    CERTIFICATE_HTTP,
+    CERTIFICATE_REDIS,
+    CERTIFICATE_USES
+} certificate_use_t;
+
 typedef struct http_options {
     const tokens_t *tokens; /* copied; of none, none is asked for */
     cake_users_t *users;    /* retained; NULL: none */
@@ -25,7 +33,7 @@ typedef struct http_options {
     cake_registers_t *registers;     /* NULL: HTTP_NO_REGISTERS */
     _Atomic(cake_groups_t *) groups; /* This is NULL until a database is consistent. */
     const char *data_dir;            /* This is NULL if the data is in memory. The caller keeps the string. */
-    const args_t *args;              /* These are the flags of the server. The caller keeps them. */
+    const struct http_host *host;    /* These functions differ between the server and a program (admin/host.h). */
     struct diagnosis *diagnosis;     /* This is the state of GET /diagnosis. The caller keeps it. */
     struct mode_record *modes;       /* This is the record of the modes (conversion/record.h). The caller keeps it. */
     const struct route *routes;      /* This is the table of server/routes.h. */
@@ -37,11 +45,14 @@ typedef struct http_options {
     unsigned max_workers; /* 1 to HTTPD_WORKERS_MAX */
     uint32_t idle_s;      /* so long without a request, or in the middle of one: the connection is cut */
     const char *storage_name;
-    node_settings_t *settings; /* The caller keeps the settings. */
-    const char *const *names;  /* NULL at the end: HOST or HOST:PORT by which browsers reach it; kept by the caller */
-    cake_redis_t *redis;       /* This is NULL if the node has no Redis port. */
+    const char *certificate_files[CERTIFICATE_USES]; /* A path is NULL if the node has no such certificate. */
+    uint64_t max_process_bytes;                      /* The value 0 means that the process has no limit of its own. */
+    const char *max_memory_policy;                   /* This is the maxmemory-policy of the Redis port. */
+    node_settings_t *settings;                       /* Only the server has these settings, and keeps them. */
+    const char *const *names; /* NULL at the end: HOST or HOST:PORT by which browsers reach it; kept by the caller */
+    _Atomic(cake_redis_t *) redis;              /* This is NULL if the node has no Redis port. */
     _Atomic(const redis_modes_t *) redis_modes; /* The modes can change, so read the pointer once. */
-    /* This callback runs once, on any thread, before the server first reports that it is ready. */
+    /* This optional callback runs once, on any thread, before the server first reports that it is ready. */
     void (*on_ready)(void *arg);
     void *arg;
 } http_options_t;

@@ -21,6 +21,6 @@ typedef struct cake__stops {
 } cake__stops_t;
 
 /* Returns 0 or CAKE_ECLOSED. */
-int cake__redis_stops(cake_redis_t *redis, cake__stops_t *out);
+CAKE_API int cake__redis_stops(cake_redis_t *redis, cake__stops_t *out);
 
 #endif
