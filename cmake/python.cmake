@@ -22,6 +22,13 @@ function(cake_python_module)
   set_target_properties(cake_python PROPERTIES PREFIX "" OUTPUT_NAME _native SUFFIX .abi3.so C_EXTENSIONS ON)
   target_include_directories(cake_python PRIVATE ${native})
   target_link_libraries(cake_python PRIVATE Python::Module datacake::instance-static)
+  get_property(missing GLOBAL PROPERTY cake_missing_http)
+  if(missing) # The option http= then names these packages.
+    list(JOIN missing " " missing)
+    target_compile_definitions(cake_python PRIVATE "MISSING_HTTP_PACKAGES=\"${missing}\"")
+  else()
+    target_link_libraries(cake_python PRIVATE datacake::http-static)
+  endif()
   # The module exports no cake_* symbols, so it cannot clash with another copy of the library in the same process.
   target_link_options(cake_python PRIVATE -Wl,--exclude-libs,ALL)
   install(TARGETS cake_python LIBRARY DESTINATION datacake)

@@ -79,6 +79,9 @@ class Node:
         of the disk.
     :param shrink: With ``False``, the files of the backend keep their freed space, instead of returning it to the disk.
     :param checksums: With ``False``, the backend neither writes nor verifies checksums.
+    :param http: The ``HOST:PORT`` of the operator's endpoint, which serves the HTTP API, the metrics and the web UI.
+        Port 0 selects a free port. Default: no endpoint.
+    :param http_token_file: The file with the tokens of the endpoint. An address outside the loopback requires it.
     :raises InvalidError: A setting is invalid.
     :raises ConflictError: The address is in use, or the data directory belongs to another node.
     :raises BusyError: Another running node is using the data directory.
@@ -95,12 +98,13 @@ class Node:
                  machines: Iterable[type[StateMachine]] | None = None, snapshot_after_bytes: int | None = None,
                  bootstrap_expect: int | None = None, replace_after: Duration = 300,
                  sharded: Iterable[int] = (), capacity_bytes: int | None = None, shrink: bool = True,
-                 checksums: bool = True) -> None:
+                 checksums: bool = True, http: str | None = None, http_token_file: Path | None = None) -> None:
         self._aio = aio.Node(id, listen, seeds=seeds, data=data, storage=storage, advertise=advertise, cluster=cluster,
                              data_center=data_center, keys=keys, tls=tls, timeout=timeout, redis=redis,
                              machines=machines, snapshot_after_bytes=snapshot_after_bytes,
                              bootstrap_expect=bootstrap_expect, replace_after=replace_after, sharded=sharded,
-                             capacity_bytes=capacity_bytes, shrink=shrink, checksums=checksums)
+                             capacity_bytes=capacity_bytes, shrink=shrink, checksums=checksums, http=http,
+                             http_token_file=http_token_file)
         block(self._aio.start())
         self.id, self.address, self.redis_address = id, self._aio.address, self._aio.redis_address
         try:
@@ -127,6 +131,11 @@ class Node:
     def closed(self) -> bool:
         """This property is ``True`` if the node is not running in this process."""
         return self._aio.closed
+
+    @property
+    def http_address(self) -> str | None:
+        """This property is the ``IP:PORT`` of the operator's endpoint, or ``None`` if the node has not opened one."""
+        return self._aio.http_address
 
     def wait_ready(self, *ids: int, timeout: Duration | None = 60) -> None:
         """Wait until the node has caught up with the cluster and accepts writes at consistency level ``QUORUM``.

@@ -15,8 +15,12 @@ LIBRARIES = ("datacake >= 0.2", "datacake-instance")
 
 
 def flags(kind: str) -> list[str]:
+    """Return the flags for the installed libraries. The module can do without libdatacake-http."""
     try:
-        return shlex.split(subprocess.check_output(["pkg-config", kind, *LIBRARIES], text=True, stderr=subprocess.PIPE))
+        has_http = subprocess.run(["pkg-config", "--exists", "datacake-http"], check=False).returncode == 0
+        command = ["pkg-config", kind, *LIBRARIES, *(["datacake-http"] if has_http else [])]
+        missing = [] if has_http or kind != "--cflags" else ['-DMISSING_HTTP_PACKAGES="libdatacake-dev"']
+        return shlex.split(subprocess.check_output(command, text=True, stderr=subprocess.PIPE)) + missing
     except (OSError, subprocess.CalledProcessError):
         raise SystemExit("datacake: pkg-config finds no libdatacake-instance: run `make install` in Datacake's source, "
                          "set PKG_CONFIG_PATH, or run `pip install .` at the root of the source") from None

@@ -67,6 +67,9 @@ class Node:
         of the disk.
     :param shrink: With ``False``, the files of the backend keep their freed space, instead of returning it to the disk.
     :param checksums: With ``False``, the backend neither writes nor verifies checksums.
+    :param http: The ``HOST:PORT`` of the operator's endpoint, which serves the HTTP API, the metrics and the web UI.
+        Port 0 selects a free port. Default: no endpoint.
+    :param http_token_file: The file with the tokens of the endpoint. An address outside the loopback requires it.
     :raises InvalidError: A setting is invalid.
     :raises ConflictError: The address is in use, or the data directory belongs to another node.
     :raises BusyError: Another running node is using the data directory.
@@ -83,7 +86,7 @@ class Node:
                  machines: Iterable[type[StateMachine]] | None = None, snapshot_after_bytes: int | None = None,
                  bootstrap_expect: int | None = None, replace_after: Duration = 300,
                  sharded: Iterable[int] = (), capacity_bytes: int | None = None, shrink: bool = True,
-                 checksums: bool = True) -> None:
+                 checksums: bool = True, http: str | None = None, http_token_file: Path | None = None) -> None:
         node_id(id)
         if not isinstance(storage, StorageBackend) and storage not in ("sqlite", "lmdb"):
             raise errors.InvalidError(f"storage must be 'sqlite', 'lmdb' or a StorageBackend object, not {storage!r}")
@@ -101,6 +104,8 @@ class Node:
             raise errors.InvalidError(f"sharded must list numbers from 0 to {DATABASES - 1}, not {self._sharded}")
         if self._sharded and redis is None:
             raise errors.InvalidError("sharded requires a Redis port; create the node with redis='127.0.0.1:0'")
+        self._http = _endpoint_settings(http, http_token_file)
+        self._http_address: str | None = None
         self.id, self.address = id, advertise or listen
         self.redis_address = redis
         self._listen, self._storage, self._timeout_ms = listen, storage, _c.milliseconds(timeout)
@@ -154,6 +159,11 @@ class Node:
     def closed(self) -> bool:
         """This property is ``True`` if the node is not running in this process."""
         return not self._runtime.is_open
+
+    @property
+    def http_address(self) -> str | None:
+        """This property is the ``IP:PORT`` of the operator's endpoint, or ``None`` if the node has not opened one."""
+        return self._http_address
 
     async def wait_ready(self, *ids: int, timeout: Duration | None = 60) -> None:
         """Wait until the node has caught up with the cluster and accepts writes at consistency level ``QUORUM``.
@@ -703,7 +713,10 @@ class Node:
         parts = ffi.new("cake_instance_t *")
         if runtime.backend is not None:
             options.open_store, options.arg = lib.python_storage_open, runtime.backend.storage
-        if err := lib.node_open(runtime.gate, options, runtime.instance, parts, outcome):
+        http = _c.allocated(lib.endpoint_options_new(options, *self._http)) if self._http else ffi.NULL
+        err = lib.node_open(runtime.gate, options, runtime.instance, parts, outcome)
+        lib.endpoint_options_free(http)
+        if err:
             error = runtime.explain(_c.error(err, _c.text(outcome.message), f"node {self.id} at {self._listen}"))
             if runtime.backend is not None:  # The start may have failed before the instance took the backend.
                 runtime.backend.run(Adapter.close)
@@ -712,6 +725,9 @@ class Node:
         self._groups = parts.groups
         _c.check(lib.node_address(runtime.gate, runtime.node[0], address, len(address)))
         self.address = _c.text(address)
+        if self._http:
+            _c.check(lib.endpoint_address(runtime.gate, runtime.instance[0], address))
+            self._http_address = _c.text(address)
         if self.redis_address is not None:
             self._open_redis(self.redis_address, self._groups)
 
@@ -735,6 +751,21 @@ class Node:
                      about=f"the Redis port at {listen}{'' if is_socket else ' (loopback only)'}")
         _c.check(lib.redis_address(runtime.gate, redis[0], address))
         runtime.redis, self.redis_address = redis[0], listen if is_socket else _c.text(address)
+        if self._http:
+            _c.check(lib.endpoint_add_redis(runtime.gate, runtime.instance[0], redis[0], options))
+
+
+def _endpoint_settings(address: str | None, token_file: Path | None) -> tuple[Any, Any] | None:
+    if address is None and token_file is not None:
+        raise errors.InvalidError("http_token_file requires an endpoint; create the node with http='HOST:PORT'")
+    if address is None:
+        return None
+    if not isinstance(address, str):
+        raise TypeError(f"http must be a str such as '127.0.0.1:8001', not {type(address).__name__}")
+    if missing := lib.endpoint_missing_packages():
+        raise errors.InvalidError(f"this build of datacake has no HTTP endpoint; on Debian, run apt install "
+                                  f"{_c.text(missing)}, and then pip install --force-reinstall --no-cache-dir again")
+    return ffi.new("char[]", _c.name(address)), ffi.NULL if token_file is None else path_of(token_file)
 
 
 def _tls_settings(tls: TLS) -> list[tuple[str, Any]]:
