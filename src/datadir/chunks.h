@@ -9,8 +9,8 @@
 
 #define CAKE__CHUNKS_DIR "shards"
 
-void cake__chunks_format_name(uint64_t number, char name[CAKE__BACKUP_NAME_MAX]);
-bool cake__chunks_is_name(const char *name);
+CAKE_API void cake__chunks_format_name(uint64_t number, char name[CAKE__BACKUP_NAME_MAX]);
+CAKE_API bool cake__chunks_is_name(const char *name);
 
 /* The owner frees data with free. */
 typedef struct cake__chunk_file {
@@ -20,7 +20,7 @@ typedef struct cake__chunk_file {
 
 /* Replaces *out with a chunk of the backup in dir, or empties it if the chunk does not exist. Returns false and sets
  * errno if the chunk cannot be read. */
-bool cake__chunks_read_file(const char *dir, uint64_t number, cake__chunk_file_t *out);
+CAKE_API bool cake__chunks_read_file(const char *dir, uint64_t number, cake__chunk_file_t *out);
 
 /* A sink checks each chunk, and passes it on. Its functions return 0, the nonzero result of `take`, or the code of an
  * error that they have reported. */
@@ -37,7 +37,7 @@ typedef struct cake__chunk_sink {
 #define CAKE__CHUNK_SINK_INIT(draft)                                                                                   \
     ((cake__chunk_sink_t){.reporter = (draft)->reporter, .from = (draft)->from, .checked = CAKE_SHARD_PROGRESS_INIT})
 
-int cake__chunks_add(cake__chunk_sink_t *sink, cake_slice_t chunk);
+CAKE_API int cake__chunks_add(cake__chunk_sink_t *sink, cake_slice_t chunk);
 /* Adds all chunks of the backup in the directory sink->from. */
 int cake__chunks_add_directory(cake__chunk_sink_t *sink);
 /* Fails unless the last chunk has been added. Stores the counts and the stream ID in *info. */

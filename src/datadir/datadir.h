@@ -89,7 +89,7 @@ int cake__datadir_write_owner(const char *dir, const cake__datadir_owner_t *owne
 bool cake__datadir_is_in_use(const char *dir); /* by a process that holds its lock */
 
 /* Returns true if dir has an entry with this name. */
-bool cake__datadir_has(const char *dir, const char *name);
+CAKE_API bool cake__datadir_has(const char *dir, const char *name);
 /* Returns true if dir contains a copy that is being written or was interrupted. */
 bool cake__datadir_is_unfinished(const char *dir);
 
@@ -118,9 +118,9 @@ int cake__datadir_write_file(const char *dir, const char *name, const char *text
 void cake__datadir_remove_tree(const char *path);
 
 /* Returns the path of the node's staging directory. */
-void cake__datadir_find_staging(const char *dir, unsigned node_id, char path[CAKE__DATADIR_STAGING_MAX]);
+CAKE_API void cake__datadir_find_staging(const char *dir, unsigned node_id, char path[CAKE__DATADIR_STAGING_MAX]);
 /* Removes the staging directory, its draft and its parts. cake__datadir_open does the same, because a crash can leave
  * them. */
-void cake__datadir_remove_staging(const char *dir, unsigned node_id);
+CAKE_API void cake__datadir_remove_staging(const char *dir, unsigned node_id);
 
 #endif

@@ -67,13 +67,13 @@ typedef struct cake__backup_files {
 } cake__backup_files_t;
 
 /* Returns true if a backup can have a file with this relative path. Such a path never leaves its directory. */
-bool cake__manifest_is_valid_name(const char *name);
+CAKE_API bool cake__manifest_is_valid_name(const char *name);
 
 /* Returns true if a backup can have an entry with this name at its top, perhaps with the suffix of a temporary file. */
 bool cake__manifest_is_entry(const char *name);
 
 /* Lists the files of the backup in dir, without lock files. Returns false and sets errno if that fails. */
-bool cake__manifest_list_files(const char *dir, cake__backup_files_t *files);
+CAKE_API bool cake__manifest_list_files(const char *dir, cake__backup_files_t *files);
 
 /* Removes every file and subdirectory that a backup can have from dir. */
 void cake__manifest_remove_files(const char *dir);

@@ -6,15 +6,15 @@
 
 /* Works like cake_store_stats, but visits no keyspace, and sets only the counters of events, such as the finished
  * sessions. The call blocks. */
-int cake__store_event_counts(cake_store_t *store, cake_store_stats_t *out);
+CAKE_API int cake__store_event_counts(cake_store_t *store, cake_store_stats_t *out);
 
 /* Returns a number that identifies the sharded keyspace with this name while the store is open, or 0 if there is none.
  * Any thread may call this function. */
-uint64_t cake__store_sharded_serial(const cake_store_t *store, const char *keyspace);
+CAKE_API uint64_t cake__store_sharded_serial(const cake_store_t *store, const char *keyspace);
 
 /* Returns how many documents have failed their checksum in a read, and are not repaired yet. Any thread may call this
  * function. */
-uint64_t cake__store_damaged_documents(cake_store_t *store);
+CAKE_API uint64_t cake__store_damaged_documents(cake_store_t *store);
 
 /* This struct counts the states and the events of all shard services on a node. */
 typedef struct cake__service_counts {
@@ -27,6 +27,6 @@ typedef struct cake__service_counts {
 CAKE_API int cake__store_service_counts(cake_store_t *store, cake__service_counts_t *out);
 
 /* Returns the current time for cake_write_options_t.as_of, or 0 if a node is too old for that. The call blocks. */
-cake_hlc_t cake__store_restore_point(cake_store_t *store);
+CAKE_API cake_hlc_t cake__store_restore_point(cake_store_t *store);
 
 #endif

@@ -10,6 +10,6 @@ int cake__cluster_stay_ready(cake_node_t *node);
 
 /* Returns the state of CAKE_SIGNAL_READY. Unlike cake_cluster_health, the call omits the checks that visit every shard
  * but cannot deny this signal, so the server can repeat it often. The call blocks. */
-cake_signal_state_t cake__cluster_readiness(cake_node_t *node);
+CAKE_API cake_signal_state_t cake__cluster_readiness(cake_node_t *node);
 
 #endif
