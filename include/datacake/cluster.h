@@ -29,7 +29,8 @@ typedef enum cake_cluster_action {
     CAKE_CLUSTER_RECOVER,
     /* This action creates the sharded keyspace `keyspace`, in which each of the `shards` shards has `count` replicas,
      * or the replicas of `data_centers`. The name must not have documents yet. All nodes must be up, and must have
-     * opened the registers with their store. The action succeeds if the keyspace exists with the same numbers. */
+     * opened the registers with their store. The action succeeds if the keyspace exists with the same numbers, or with
+     * any numbers if if_missing is set. */
     CAKE_CLUSTER_CREATE_KEYSPACE,
     /* This action stops the moves that only improve the placement of shards and groups. The replicas of lost and
      * draining nodes still move. The action fails with CAKE_EVERSION while a node would ignore the pause. */
@@ -101,6 +102,9 @@ typedef struct cake_cluster_operation {
      * confirm accepts only the losses of the listing with this token, and otherwise needs confirm again. Default: the
      * latest listing of the last hour, or any losses if there is no such listing. */
     uint32_t token;
+    /* Set this member in a creation that every node repeats at every start. An existing keyspace then keeps its
+     * numbers, and other nodes may be down. For a new keyspace, the action waits until the required nodes are up. */
+    bool if_missing;
 } cake_cluster_operation_t;
 
 /* This macro initializes a cake_cluster_operation_t. */

@@ -85,6 +85,17 @@ static int check_nodes(cake__operation_t *operation, const cake__planned_keyspac
     return err != 0 ? err : cake__counts_check_nodes(operation, wanted);
 }
 
+/* The other nodes of a program may start later. The last step before the timeout says which nodes are missing. */
+static bool expects_nodes(cake__operation_t *operation, const cake__planned_keyspace_t *wanted)
+{
+    if (!operation->request.if_missing || cake__now_ns(operation->node->env) >= operation->deadline_ns)
+        return false;
+    operation->is_silent = true;
+    const int err = check_nodes(operation, wanted);
+    operation->is_silent = false;
+    return err == CAKE_ENOTENOUGHNODES;
+}
+
 /* The surveys of the planner tell the nodes about the plan, and tell this node who has stored it. */
 static int await_nodes(cake__operation_t *operation, const cake__planned_keyspace_t *keyspace)
 {
@@ -93,7 +104,8 @@ static int await_nodes(cake__operation_t *operation, const cake__planned_keyspac
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
         const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        if (peer->is_replica && cake__peer_understands(peer, CAKE__FEATURE_STORE_SHARDS) &&
+        const bool is_awaited = peer->is_replica && (!operation->request.if_missing || cake__peer_is_there(peer));
+        if (is_awaited && cake__peer_understands(peer, CAKE__FEATURE_STORE_SHARDS) &&
             peer->sharding.stored_version < keyspace->created)
             lagging = peer->node_id;
     }
@@ -132,8 +144,9 @@ static int step(cake__operation_t *operation)
             "an earlier keyspace %s is still being deleted, until every node has erased its copies; if a node is down, "
             "start it or remove it with datacake forget",
             wanted.name);
-    creation->is_in_plan = existing != NULL && cake__keyspace_has_counts(&existing->definition, &wanted) &&
-                           existing->definition.shard_count == wanted.shard_count;
+    creation->is_in_plan =
+        existing != NULL && (request->if_missing || (cake__keyspace_has_counts(&existing->definition, &wanted) &&
+                                                     existing->definition.shard_count == wanted.shard_count));
     creation->has_wished &= existing == NULL;
     if (creation->is_in_plan)
         return await_nodes(operation, &existing->definition);
@@ -145,6 +158,9 @@ static int step(cake__operation_t *operation)
     if (registers->shard_planner->is_creating)
         return CAKE__OPERATION_WAITS;
     result = check_room(operation, &wanted);
+    if (result == 0 && expects_nodes(operation, &wanted))
+        return cake__operation_wait(operation, "waiting until all nodes are up, and the shards can have %s",
+                                    cake__phrase_counts(&wanted).text);
     if (result == 0)
         result = check_nodes(operation, &wanted);
     if (result != 0)

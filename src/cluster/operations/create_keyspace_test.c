@@ -170,6 +170,76 @@ static void concurrent_creations_take_turns(void **state)
     voting_close(&voting);
 }
 
+static cake_cluster_operation_t describe_start(bool if_missing)
+{
+    return (cake_cluster_operation_t){.size = sizeof(cake_cluster_operation_t),
+                                      .action = CAKE_CLUSTER_CREATE_KEYSPACE,
+                                      .keyspace = "ks",
+                                      .shards = 2,
+                                      .count = 3,
+                                      .timeout_ms = 30000,
+                                      .if_missing = if_missing};
+}
+
+static int create_at_start(voting_t *voting, int id, bool if_missing, cake_cluster_outcome_t *outcome)
+{
+    const cake_cluster_operation_t operation = describe_start(if_missing);
+    return cake_cluster_operate(voting->cluster.members[id].node, &operation, outcome);
+}
+
+static void a_start_accepts_another_replica_count(void **state)
+{
+    voting_t voting = {0};
+    cake_cluster_operation_t change = describe_start(false);
+    change.action = CAKE_CLUSTER_ALTER_KEYSPACE;
+    change.count = 2;
+    sharded_open(&voting, 3, 2, 3, NULL);
+    assert_int_equal(cake_cluster_operate(voting.cluster.members[1].node, &change, NULL), 0);
+    assert_int_equal(create_at_start(&voting, 1, false, NULL), CAKE_ECONFLICT);
+    assert_int_equal(create_at_start(&voting, 1, true, NULL), 0);
+    assert_int_equal(sharded_at(&voting, 1)->definition.replicas, 2);
+    voting_close(&voting);
+}
+
+static void a_restart_needs_no_other_node(void **state)
+{
+    voting_t voting = {0};
+    sharded_open(&voting, 3, 2, 3, NULL);
+    for (int id = 1; id <= 3; id++)
+        crash(&voting, id);
+    restart(&voting, 2);
+    assert_int_equal(create_at_start(&voting, 2, true, NULL), 0);
+    restart(&voting, 1);
+    pass_ms(&voting, 2000);
+    assert_int_equal(create_at_start(&voting, 1, false, NULL), CAKE_ETIMEDOUT);
+    assert_int_equal(create_at_start(&voting, 1, true, NULL), 0);
+    voting_close(&voting);
+}
+
+static void the_first_start_waits_for_the_other_nodes(void **state)
+{
+    const cake_cluster_operation_t operation = describe_start(true);
+    cake_cluster_outcome_t outcome = CAKE_CLUSTER_OUTCOME_INIT;
+    voting_t voting = {0};
+    result_t results[4];
+    voting.options.size = sizeof voting.options;
+    cluster_open(&voting.cluster, 1, 1, NULL);
+    open_registers(&voting, 1);
+    assert_int_equal(create_at_start(&voting, 1, true, &outcome), CAKE_ENOTENOUGHNODES);
+    assert_non_null(strstr(outcome.message, "the cluster has only 1 node"));
+    for (int i = 0; i < 4; i++) {
+        const int id = i == 0 ? 1 : add_node(&voting);
+        results[i].err = PENDING;
+        assert_int_equal(
+            cake_cluster_operate_async(voting.cluster.members[id].node, &operation, keep_result, &results[i]), 0);
+        pass_ms(&voting, i == 0 ? 1000 : 0);
+    }
+    pass_ms(&voting, 30000);
+    for (int i = 0; i < 4; i++)
+        assert_int_equal(results[i].err, 0);
+    voting_close(&voting);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -179,6 +249,9 @@ int main(void)
         cmocka_unit_test(a_name_opens_again_after_its_creator_has_crashed),
         cmocka_unit_test(a_name_that_stays_closed_is_reported),
         cmocka_unit_test(concurrent_creations_take_turns),
+        cmocka_unit_test(a_start_accepts_another_replica_count),
+        cmocka_unit_test(a_restart_needs_no_other_node),
+        cmocka_unit_test(the_first_start_waits_for_the_other_nodes),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -34,7 +34,7 @@ struct cake__operation {
     cake_node_t *node;
     cake_cluster_operation_t request;
     cake__cluster_parts_t parts; /* The parts are valid only during a step. */
-    uint64_t started_ns;
+    uint64_t started_ns, deadline_ns;
     /* The same processes have been the live members since this time. A survey that began earlier is outdated, because
      * it may have missed a node. */
     uint64_t members_ns;
@@ -53,7 +53,6 @@ struct cake__operation {
     struct cake__operations *all;
     const cake__cluster_action_t *action;
     cake_timer_t tick;
-    uint64_t deadline_ns;
     uint64_t versions_ns;  /* The wait for an unknown version ends at this time. It is 0 while all are known. */
     uint64_t members_hash; /* This hash covers the ID and the generation of each live member. */
     size_t pending;
