@@ -3,6 +3,7 @@
 #include "group/inventory/inventory.h"
 #include "group/versions.h"
 #include "node/domain.h"
+#include "node/start.h"
 #include "register/voters.h"
 
 #define TURN_PASSES        6u    /* After this many passes, the turn yields to the other work of the loop. */
@@ -348,11 +349,19 @@ static int add_extension(void *arg)
     return 0;
 }
 
-static bool is_valid_kind(const cake_machine_t *kind)
+/* Copies and completes a state machine. Returns the rule that the machine breaks, or NULL. */
+static const char *copy_kind(const cake_machine_t *given, const cake__group_peer_t *self, cake_machine_t *kind)
 {
-    return cake__is_name(cake_slice_str(kind->kind), CAKE_GROUP_NAME_MAX) && kind->create != NULL &&
-           kind->destroy != NULL && kind->apply != NULL && kind->query != NULL && kind->save != NULL &&
-           kind->load != NULL && (kind->freeze == NULL || kind->release != NULL);
+    if (given == NULL || cake__options_copy(kind, sizeof *kind, given) != 0)
+        return "must point to a struct that was initialized with CAKE_MACHINE_INIT";
+    if (!cake__is_name(cake_slice_str(kind->kind), CAKE_GROUP_NAME_MAX))
+        return "must have a kind with 1 to CAKE_GROUP_NAME_MAX bytes of text";
+    if (kind->create == NULL || kind->destroy == NULL || kind->apply == NULL || kind->query == NULL ||
+        kind->save == NULL || kind->load == NULL || (kind->freeze != NULL && kind->release == NULL))
+        return "must have create, destroy, apply, query, save and load, and release if it has freeze";
+    if (!cake__versions_complete(kind))
+        return "has an oldest_version above its version";
+    return cake__group_peer_has_kind(self, kind->kind) ? "repeats the kind of an earlier machine" : NULL;
 }
 
 /* The list of names that the node announces also serves as the copy of those names. */
@@ -365,10 +374,10 @@ static int copy_kinds(cake_groups_t *groups)
         return CAKE_ENOMEM;
     for (size_t i = 0; i < groups->options.machine_count; i++) {
         cake_machine_t *kind = &groups->kinds[i];
-        if (groups->options.machines[i] == NULL ||
-            cake__options_copy(kind, sizeof *kind, groups->options.machines[i]) != 0 || !is_valid_kind(kind) ||
-            !cake__versions_complete(kind) || cake__group_peer_has_kind(self, kind->kind))
-            return CAKE_EINVAL;
+        const char *flaw = copy_kind(groups->options.machines[i], self, kind);
+        if (flaw != NULL)
+            return CAKE__REFUSE(groups->node->log, CAKE_EINVAL, "machines[%zu] with the kind \"%.200s\" %s", i,
+                                cake__shown(kind->kind), flaw);
         const char *copy = (const char *)self->kinds.data + self->kinds.len;
         cake__put_bytes(&self->kinds, kind->kind, strlen(kind->kind) + 1);
         kind->kind = copy;
@@ -377,7 +386,10 @@ static int copy_kinds(cake_groups_t *groups)
     cake__machine_put_tag(groups->options.machine_name, &self->kinds);
     cake__put_u8(&self->kinds, 0);
     /* The node sends its list of state machines and versions to its peers, whose buffer for it has a fixed size. */
-    return self->kinds.len <= CAKE__GROUP_KINDS_MAX * (CAKE_GROUP_NAME_MAX + 1) + 1 ? 0 : CAKE_EINVAL;
+    if (self->kinds.len <= CAKE__GROUP_KINDS_MAX * (CAKE_GROUP_NAME_MAX + 1) + 1)
+        return 0;
+    return CAKE__REFUSE(groups->node->log, CAKE_EINVAL,
+                        "machines has %zu bytes of kinds and versions; shorten the kinds", self->kinds.len);
 }
 
 static groups_extension_t *new_extension(cake_node_t *node, const cake_groups_options_t *options)
@@ -446,6 +458,10 @@ static int open_groups(cake_node_t *node, const cake_groups_options_t *options, 
 static int announce_and_open(cake_node_t *node, const cake_groups_options_t *options, cake_groups_t **out)
 {
     size_t len = 0;
+    if (options->machine_count > CAKE__GROUP_KINDS_MAX || (options->machines == NULL && options->machine_count > 0))
+        return CAKE__REFUSE(node->log, CAKE_EINVAL,
+                            "machines must be an array of up to %u state machines, and machine_count is %zu",
+                            CAKE__GROUP_KINDS_MAX, options->machine_count);
     int err = cake__node_name_machine(node, options->machine_name);
     if (err != 0)
         return err;
@@ -470,8 +486,7 @@ int cake_groups_open(cake_node_t *node, const cake_groups_options_t *options, ca
         return CAKE_EINVAL;
     *groups = NULL;
     if (options == NULL || cake__options_copy(&chosen, sizeof chosen, options) != 0 || chosen.registers == NULL ||
-        !is_valid_storage(chosen.wal) || !is_valid_storage(chosen.snapshots) || chosen.wal == chosen.snapshots ||
-        chosen.machine_count > CAKE__GROUP_KINDS_MAX || (chosen.machines == NULL && chosen.machine_count > 0))
+        !is_valid_storage(chosen.wal) || !is_valid_storage(chosen.snapshots) || chosen.wal == chosen.snapshots)
         return CAKE_EINVAL;
     chosen.timeout_ms =
         cake__min_u64(chosen.timeout_ms != 0 ? chosen.timeout_ms : DEFAULT_TIMEOUT_MS, CAKE__TIME_MAX_MS);

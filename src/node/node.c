@@ -11,6 +11,8 @@
 #include "node/node.h"
 
 #include "node/identity_state.h"
+#include "node/start.h"
+#include "rpc/server.h"
 
 #define PORT_ATTEMPTS   16
 #define CALLERS_TICK_MS 1u
@@ -215,22 +217,39 @@ static bool is_any_address(const cake_addr_t *addr)
     return memcmp(addr->ip, zero, sizeof zero) == 0;
 }
 
+static int check_name(const cake_log_t *log, const char *member, const char *text)
+{
+    if (text == NULL || cake__is_name(cake__slice_str(text), CAKE__NODE_NAME_MAX))
+        return 0;
+    return CAKE__REFUSE(log, CAKE_EINVAL, "%s \"%.200s\" must have 1 to %u bytes of UTF-8 without control characters",
+                        member, text, CAKE__NODE_NAME_MAX);
+}
+
+int cake__node_check_names(const cake_node_config_t *config, const cake_log_t *log)
+{
+    if (config->node_id == 0)
+        return CAKE__REFUSE(log, CAKE_EINVAL, "node_id must be from 1 to 65535, not 0");
+    const int err = check_name(log, "cluster_id", config->cluster_id);
+    return err != 0 ? err : check_name(log, "data_center", config->data_center);
+}
+
 static int copy_name(cake_node_t *node, const char *text, const char *fallback, char **out)
 {
-    if (text == NULL)
-        text = fallback;
-    if (!cake__is_name(cake__slice_str(text), CAKE__NODE_NAME_MAX))
-        return CAKE_EINVAL;
-    *out = cake__strdup(node->alloc, text);
+    *out = cake__strdup(node->alloc, text != NULL ? text : fallback);
     return *out == NULL ? CAKE_ENOMEM : 0;
 }
 
-/* Logs which member of the configuration is wrong, since the code alone does not tell. */
-static int checked(const cake_node_t *node, const char *member, int err)
+static int copy_address(cake_node_t *node, const char *member, const char *text, bool is_public, cake_addr_t *out)
 {
+    const int err = cake__node_parse_addr(text, out);
     if (err != 0)
-        cake__log(node->log, CAKE_LOG_ERROR, "cannot start: %s: %s", member, cake_strerror(err));
-    return err;
+        return CAKE__REFUSE(node->log, err, "%s \"%.200s\" must be an IP address with a port, such as 10.0.0.1:7001",
+                            member, cake__shown(text));
+    if (is_public && is_any_address(out))
+        return CAKE__REFUSE(node->log, CAKE_EINVAL,
+                            "%s \"%s\" is a wildcard address; set public_addr to an address that other nodes can reach",
+                            member, text);
+    return 0;
 }
 
 static int copy_config(cake_node_t *node, const cake_node_config_t *config)
@@ -246,20 +265,17 @@ static int copy_config(cake_node_t *node, const cake_node_config_t *config)
     node->carrier.is_for_all = config->gossip_over_rpc;
     cake_clock_init(&node->clock, config->max_drift_ms, 0);
     node->generation = config->generation != 0 ? config->generation : cake__wall_ms(node->env);
-    int err = checked(node, "node_id", config->node_id == 0 ? CAKE_EINVAL : 0);
+    int err = cake__node_check_names(config, node->log);
     if (err == 0)
-        err = checked(node, "cluster_id", copy_name(node, config->cluster_id, "datacake", &node->cluster_id));
+        err = copy_name(node, config->cluster_id, "datacake", &node->cluster_id);
     if (err == 0)
-        err = checked(node, "data_center", copy_name(node, config->data_center, "default", &node->data_center));
+        err = copy_name(node, config->data_center, "default", &node->data_center);
     if (err == 0)
-        err = checked(node, "seeds", cake__seeds_copy(node, config));
-    if (err == 0)
-        err = checked(node, "listen_addr", cake__node_parse_addr(config->listen_addr, &node->listen_addr));
+        err = cake__seeds_copy(node, config);
     if (err == 0 && config->public_addr != NULL)
-        err = checked(node, "public_addr", cake__node_parse_addr(config->public_addr, &node->public_addr));
-    if (err == 0 && is_any_address(config->public_addr != NULL ? &node->public_addr : &node->listen_addr))
-        err = checked(node, "public_addr must be an address that other nodes can reach, not a wildcard address",
-                      CAKE_EINVAL);
+        err = copy_address(node, "public_addr", config->public_addr, true, &node->public_addr);
+    if (err == 0)
+        err = copy_address(node, "listen_addr", config->listen_addr, config->public_addr == NULL, &node->listen_addr);
     return err;
 }
 
@@ -315,6 +331,21 @@ static int open_ports(cake_node_t *node)
     return err;
 }
 
+/* The environment logs the other failures of a socket. */
+static int explain_ports(const cake_node_t *node, const char *address, int err)
+{
+    if (err == CAKE_EINVAL && node->worker_lanes > CAKE__LANES_MAX)
+        return CAKE__REFUSE(node->log, err, "worker_lanes must be at most %u, not %u", CAKE__LANES_MAX,
+                            node->worker_lanes);
+    if (err == CAKE_EINVAL)
+        return CAKE__REFUSE(node->log, err, "listen_addr \"%s\" must be an address of this machine", address);
+    if (err == CAKE_EADDRINUSE)
+        return CAKE__REFUSE(node->log, err,
+                            "listen_addr \"%s\" is in use; stop the process that listens there, or choose another port",
+                            address);
+    return err;
+}
+
 typedef struct {
     const cake_node_config_t *config;
     cake_node_t *node;
@@ -328,9 +359,9 @@ static int start_on_loop(void *arg)
     if (err == 0)
         err = cake__identity_create(node);
     if (err == 0)
-        err = open_ports(node);
-    if (err == 0)
-        err = cake__membership_start(node);
+        err = explain_ports(node, request->config->listen_addr, open_ports(node));
+    if (err == 0 && (err = cake__membership_start(node)) == CAKE_EINVAL) /* All other settings have been checked. */
+        cake__log(node->log, CAKE_LOG_ERROR, "generation %llu is too large", (unsigned long long)node->generation);
     if (err != 0)
         return err;
     cake__identity_start(node);
@@ -414,7 +445,8 @@ static int new_node(const cake_node_config_t *config, cake_node_t **out)
     return 0;
 }
 
-int cake__node_start_as(const cake_node_config_t *given, const cake__version_t *version, cake_node_t **out)
+static int start_node(const cake_node_config_t *given, const cake__version_t *version, const cake_log_t *log,
+                      cake_node_t **out)
 {
     cake_node_config_t config;
     cake_node_t *node;
@@ -427,6 +459,7 @@ int cake__node_start_as(const cake_node_config_t *given, const cake__version_t *
     if (err != 0)
         return err;
     node->version = *version;
+    node->log = log != NULL ? log : node->log;
     start_request_t request = {.config = &config, .node = node};
     err = cake__security_start(node, &config);
     if (err == 0)
@@ -438,10 +471,20 @@ int cake__node_start_as(const cake_node_config_t *given, const cake__version_t *
     return err;
 }
 
-int cake_node_start(const cake_node_config_t *config, cake_node_t **out)
+int cake__node_start_as(const cake_node_config_t *config, const cake__version_t *version, cake_node_t **out)
+{
+    return start_node(config, version, NULL, out);
+}
+
+int cake__node_start_with_log(const cake_node_config_t *config, const cake_log_t *log, cake_node_t **out)
 {
     const cake__version_t own = cake__version_own();
-    return cake__node_start_as(config, &own, out);
+    return start_node(config, &own, log, out);
+}
+
+int cake_node_start(const cake_node_config_t *config, cake_node_t **out)
+{
+    return cake__node_start_with_log(config, NULL, out);
 }
 
 int cake_node_stop(cake_node_t *node)

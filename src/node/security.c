@@ -6,6 +6,7 @@
  * The server and all channels share one TLS context, so a change of keys or certificates replaces it for all at once.
  * Invariant: node->tls is that context, or NULL. It is replaced on the loop thread only. */
 #include "node/node.h"
+#include "node/start.h"
 
 static bool has_tls(const cake_env_t *env)
 {
@@ -31,18 +32,35 @@ static bool keep_path(cake_node_t *node, const char *path, char **out)
     return path == NULL || (*out = cake__strdup(node->alloc, path)) != NULL;
 }
 
+/* The environment logs why it cannot use a file. No message may show a key. */
+static int open_own_tls(cake_node_t *node, const cake_tls_config_t *tls)
+{
+    const int err = has_tls(node->env) ? node->env->ops->tls_open(node->env, tls, &node->tls) : CAKE_EUNAVAILABLE;
+    const char *why =
+        err == CAKE_EINVAL ? "set either all three files, or only keys of at least 16 bytes" : cake_strerror(err);
+    if (err != 0 && tls->cluster_key != NULL)
+        return CAKE__REFUSE(node->log, err, "cannot use tls with cluster_key_len %zu and other_key_count %zu: %s",
+                            tls->cluster_key_len, tls->other_key_count, why);
+    if (err != 0)
+        return CAKE__REFUSE(node->log, err, "cannot use tls with cert_file %s, key_file %s and ca_file %s: %s",
+                            cake__shown(tls->cert_file), cake__shown(tls->key_file), cake__shown(tls->ca_file), why);
+    return 0;
+}
+
 int cake__security_start(cake_node_t *node, const cake_node_config_t *config)
 {
     int err = cake__node_keys_copy(&node->keys, config->cluster_keys, config->cluster_key_count);
     if (err != 0)
-        return err;
+        return CAKE__REFUSE(node->log, err,
+                            "cluster_keys must be an array of up to %u keys, and cluster_key_count is %zu",
+                            CAKE_CLUSTER_KEYS_MAX, config->cluster_key_count);
     node->is_sealed = node->keys.count > 0;
     node->has_own_tls = config->tls != NULL;
     if (node->has_own_tls && !(keep_path(node, config->tls->cert_file, &node->cert_file) &&
                                keep_path(node, config->tls->ca_file, &node->ca_file)))
         return CAKE_ENOMEM;
     if (node->has_own_tls)
-        return has_tls(node->env) ? node->env->ops->tls_open(node->env, config->tls, &node->tls) : CAKE_EUNAVAILABLE;
+        return open_own_tls(node, config->tls);
     node->is_tls_by_keys = node->is_sealed && has_tls(node->env);
     return node->is_tls_by_keys ? tls_of_keys(node->env, &node->keys, &node->tls) : 0;
 }

@@ -9,6 +9,7 @@
 
 #include "node/bootstrap.h"
 #include "node/node.h"
+#include "node/start.h"
 
 #define RESOLVE_MS      400u /* The name of a seed that is not a member is looked up this often. */
 #define ASK_FIRST_MS    3000u
@@ -23,16 +24,18 @@
 int cake__seeds_copy(cake_node_t *node, const cake_node_config_t *config)
 {
     if (config->seed_count > CAKE__NODE_SEEDS_MAX)
-        return CAKE_ETOOBIG;
+        return CAKE__REFUSE(node->log, CAKE_ETOOBIG, "seeds may have %u addresses, but seed_count is %zu",
+                            CAKE__NODE_SEEDS_MAX, config->seed_count);
     if (config->seeds == NULL && config->seed_count > 0)
-        return CAKE_EINVAL;
+        return CAKE__REFUSE(node->log, CAKE_EINVAL, "seeds is NULL, but seed_count is %zu", config->seed_count);
     node->seeds = cake__calloc(node->alloc, config->seed_count, sizeof *node->seeds);
     if (node->seeds == NULL)
         return CAKE_ENOMEM;
     for (size_t i = 0; i < config->seed_count; i++) {
         const char *colon = config->seeds[i] == NULL ? NULL : strrchr(config->seeds[i], ':');
         if (colon == NULL || colon == config->seeds[i] || colon[1] == '\0')
-            return CAKE_EPARSE;
+            return CAKE__REFUSE(node->log, CAKE_EPARSE, "seeds[%zu] \"%.200s\" must have the form HOST:PORT", i,
+                                cake__shown(config->seeds[i]));
         node->seeds[i] = (cake__seed_t){.node = node, .text = cake__strdup(node->alloc, config->seeds[i])};
         if (node->seeds[i].text == NULL)
             return CAKE_ENOMEM;
