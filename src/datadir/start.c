@@ -2,9 +2,14 @@
 
 #include "base/base.h"
 #include "datadir/place.h"
+#include "group/inventory/inventory.h"
+#include "group/log/stored.h"
 #include "node/node.h"
+#include "node/start.h"
 
 #include <stdio.h>
+
+#include <datacake/segments.h>
 
 static int open_store_backend(cake__start_t *start)
 {
@@ -33,6 +38,45 @@ static int open_group_backends(cake__start_t *start)
     const char *dir = start->directory != NULL ? start->directory->path : NULL;
     start->step = CAKE__START_GROUP_BACKENDS;
     return start->groups.wal != NULL ? 0 : cake__open_group_backends(dir, start->backend.log, &start->groups);
+}
+
+static void close_group_backends(cake__start_t *start)
+{
+    cake_storage_close(start->groups.wal);
+    cake_storage_close(start->groups.snapshots);
+    start->groups.wal = start->groups.snapshots = NULL;
+}
+
+/* A node that does not open its groups blocks the inventory only if its disk may have a replica, which could be the
+ * last one of its group. Files in an older format count as replicas, because opening them would migrate them. */
+static void announce_closed_groups(cake__start_t *start)
+{
+    const char *dir = start->directory != NULL ? start->directory->path : NULL;
+    bool may_have_replicas =
+        dir != NULL && (cake__datadir_has(dir, CAKE__DATADIR_WAL) || cake__datadir_has(dir, CAKE__DATADIR_SNAPSHOTS));
+    char wal[CAKE__DATADIR_PATH_MAX + 16];
+    cake__census_withdraw(start->parts.node, may_have_replicas);
+    if (!may_have_replicas)
+        return;
+    snprintf(wal, sizeof wal, "%s/" CAKE__DATADIR_WAL, dir);
+    if (cake_segments_exist(wal) && cake__open_group_backends(dir, start->backend.log, &start->groups) == 0)
+        may_have_replicas = cake__groups_may_be_stored(start->groups.wal, start->groups.snapshots);
+    close_group_backends(start);
+    cake__census_withdraw(start->parts.node, may_have_replicas);
+    if (may_have_replicas)
+        cake__log(start->backend.log, CAKE_LOG_WARN,
+                  "this node starts without its Raft groups, but %s may have replicas of them; after a loss of the "
+                  "registers, no group can be created until this node opens its groups or is removed",
+                  dir);
+}
+
+/* Opening the data can take minutes. An inventory must not pass over the node in that time (inventory.h). */
+static int announce_groups(cake__start_t *start)
+{
+    if (start->checks_groups)
+        return cake_node_publish(start->parts.node, CAKE_GROUPS_PUBLISHED, "", 1);
+    announce_closed_groups(start);
+    return 0;
 }
 
 static int open_existing_backends(cake__start_t *start)
@@ -100,24 +144,23 @@ int cake__start_node(cake__start_t *start)
     if (err != 0)
         return err;
     start->step = CAKE__START_NODE;
-    err = cake_node_start(&start->node, &start->parts.node);
+    err = cake__node_start_with_log(&start->node, start->backend.log, &start->parts.node);
     if (err != 0)
         return err;
     start->parts.node->is_preparing = true;
     err = start->on_node != NULL ? start->on_node(start->arg) : 0;
+    if (err == 0)
+        err = announce_groups(start);
     if (err == 0 && start->directory != NULL)
         err = open_existing_backends(start);
     if (err != 0 || (err = open_store(start)) != 0)
         return err;
     const bool lacks_room = start->directory != NULL && !cake__datadir_has_room_for_registers(start->directory);
-    return start->may_omit_registers && lacks_room ? 0 : open_registers(start);
-}
-
-static void close_group_backends(cake__start_t *start)
-{
-    cake_storage_close(start->groups.wal);
-    cake_storage_close(start->groups.snapshots);
-    start->groups.wal = start->groups.snapshots = NULL;
+    if (!start->may_omit_registers || !lacks_room)
+        return open_registers(start);
+    if (start->checks_groups) /* The groups require the registers. */
+        announce_closed_groups(start);
+    return 0;
 }
 
 int cake__start_groups(cake__start_t *start)

@@ -36,7 +36,7 @@ typedef struct cake__start {
     const cake_store_options_t *store;
     cake_registers_options_t registers;
     cake_groups_options_t groups;
-    bool checks_groups;      /* The node will open its groups, so their existing files must be intact. */
+    bool checks_groups;      /* The node will open its groups, so it announces them and checks their files. */
     bool may_omit_registers; /* On a nearly full disk, the node starts without registers. */
     /* Each callback may be NULL, and ends the start by returning an error. */
     int (*open_store)(cake_storage_t **storage, void *arg);

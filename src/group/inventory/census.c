@@ -6,7 +6,7 @@
 #include "register/view.h"
 #include "store/store.h"
 
-#define STARTING_MS 10000u /* A member that has run for this long without opening its groups has none. */
+#define STARTING_MS 10000u /* A member that has run for this long without an announcement has no replicas. */
 /* A node gossips this key while it runs no Raft groups, but may have their replicas on its disk. */
 #define CLOSED_NAME CAKE__GROUPS ".closed"
 

@@ -285,7 +285,7 @@ void cake__inventory_explain(const cake_groups_t *groups, char why[CAKE__GROUP_O
         [CAKE__DELAY_DOWN] = "is down: start it, or remove it with datacake forget if it is permanently lost",
         [CAKE__DELAY_SILENT] = "does not report its replicas: check that node and the network",
         [CAKE__DELAY_STARTING] = "may still be opening its groups",
-        [CAKE__DELAY_CLOSED] = "has closed its groups, or has failed to open them: restart that node",
+        [CAKE__DELAY_CLOSED] = "has closed its groups, or has not opened them: restart that node with its groups",
         [CAKE__DELAY_CHECKING] = "is still starting, and is checking which of its groups exist: try again",
         [CAKE__DELAY_JOINING] = "has not joined the cluster yet, so it may not know all members"};
     const cake__inventory_t *inventory = groups->inventory;

@@ -118,7 +118,7 @@ uint64_t cake__census_count_live(const cake_groups_t *groups);
 cake__delay_t cake__census_find_starting(const cake_groups_t *groups);
 /* Withdraws the announcement of this node's groups. If replicas may remain on its disk, the node announces that fact
  * instead, so that no census takes it for a node without groups. */
-void cake__census_withdraw(cake_node_t *node, bool may_have_replicas);
+CAKE_API void cake__census_withdraw(cake_node_t *node, bool may_have_replicas);
 void cake__census_start(cake_groups_t *groups);
 void cake__census_cancel(cake_groups_t *groups);
 /* Returns whether the node has reported its replicas to the census that is ending. */

@@ -545,3 +545,27 @@ int cake__groups_find_stored(cake_storage_t *wal, cake_storage_t *snapshots, con
                     : cake__chunks_visit(&(cake__snapshot_disk_t){.storage = snapshots},
                                          (cake__chunks_visitor_t){search_manifest, NULL, &search});
 }
+
+static int track_replica(void *replicas, const cake__stored_record_t *record)
+{
+    if (record->kind == CAKE__WAL_MEMBER && record->origin != 0)
+        return cake__map_put_u64(replicas, record->group_id, replicas);
+    if (record->kind != CAKE__WAL_ENTRIES)
+        (void)cake__map_remove_u64(replicas, record->group_id);
+    return 0;
+}
+
+static int stop_at_manifest(void *arg, const cake__manifest_t *manifest)
+{
+    return CAKE_ECANCELED;
+}
+
+bool cake__groups_may_be_stored(cake_storage_t *wal, cake_storage_t *snapshots)
+{
+    cake__map_t replicas;
+    cake__map_init(&replicas, &cake__libc_alloc);
+    const bool is_in_log = cake__wal_visit_stored(wal, track_replica, &replicas) != 0 || replicas.count > 0;
+    cake__map_free(&replicas);
+    return is_in_log || cake__chunks_visit(&(cake__snapshot_disk_t){.storage = snapshots},
+                                           (cake__chunks_visitor_t){stop_at_manifest, NULL, NULL}) != 0;
+}

@@ -15,6 +15,10 @@ typedef struct cake__stored_group {
 int cake__groups_find_stored(cake_storage_t *wal, cake_storage_t *snapshots, const char *name,
                              cake__stored_group_t *out);
 
+/* recovery.c. Finds out whether such backends may have a replica of any group. The call blocks. An error counts as a
+ * replica. */
+CAKE_API bool cake__groups_may_be_stored(cake_storage_t *wal, cake_storage_t *snapshots);
+
 /* This struct is the head of a record of the log (wal.h). Only a member record has a descriptor. */
 typedef struct cake__stored_record {
     uint8_t kind;
