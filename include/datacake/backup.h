@@ -96,6 +96,14 @@ typedef struct cake_restore_options {
  * - CAKE_EINVAL or CAKE_ENOMEM. */
 CAKE_API int cake_restore(const cake_restore_options_t *options, cake_cluster_outcome_t *outcome);
 
+/* Marks the backend of a store as an outdated copy, as the function `backup` of a backend does. Call this function
+ * after other tools have restored the backend's data, and before a node opens the backend. That node then counts toward
+ * quorums only after it has caught up with its cluster. The caller keeps owning the backend.
+ *
+ * The call blocks. Returns 0, CAKE_EINVAL, an error of the backend, or CAKE_ENOTJOINED if the backend is empty or was
+ * copied before its node had joined the cluster. In that case, start the node with an empty backend. */
+CAKE_API int cake_storage_mark_copy(cake_storage_t *storage);
+
 /* Checks that a backup of sharded Redis databases has the owner of every bucket. The backend is open on the directory
  * `snapshots` that cake_backup has made, and is only read. *data_bytes receives the size of the data in all shards, as
  * maxmemory counts it. data_bytes and outcome may be NULL. A library without the Redis port lacks this function.

@@ -48,8 +48,8 @@ typedef struct cake_instance_options {
     uint32_t consistent_dbs;
     /* If this callback is set, it opens a custom backend for the store on the calling thread, and returns 0 or an
      * error. The instance closes that backend. The registers then use SQLite in the data directory, and the member
-     * `storage` must be NULL. The directory does not open without the callback, and cake_instance_backup refuses the
-     * node. */
+     * `storage` must be NULL. The directory does not open without the callback. At the first start in the directory of
+     * a restore with "sqlite", the backend must be empty, and receives the restored store. */
     int (*open_store)(cake_storage_t **storage, void *arg);
     /* This pointer is passed to open_store and prepare. */
     void *arg;
@@ -68,7 +68,8 @@ typedef struct cake_instance_options {
 #define CAKE_INSTANCE_OPTIONS_INIT CAKE_SIZED(cake_instance_options_t)
 
 /* Starts a node and opens its parts, without waiting for other nodes. In a copy of a data directory, the registers and
- * the groups do not vote until the cluster has admitted them again. After an error, *instance is NULL.
+ * the groups do not vote until the cluster has admitted them again. After an error, *instance is NULL. The
+ * message for a bad setting names the member and its value.
  *
  * Returns 0, an error of cake_node_start, of a backend or of a part, or one of these errors:
  *
@@ -144,7 +145,8 @@ typedef struct cake_instance_job {
 /* Backs up the cluster as cake_backup does, checks the copy, and adds checksums. The directory job->backup must be
  * empty or not exist, and its parent must exist. An error leaves nothing behind. After a crash, repeat the call.
  *
- * If the cluster has a group that no live node runs, the backup is partial, and job->warnings says so.
+ * If the cluster has a group that no live node runs, the backup is partial, and job->warnings says so. The backup has
+ * the rows of a custom backend in SQLite, so job->storage is then "sqlite".
  *
  * Returns 0, an error of cake_backup, or one of these errors:
  *
@@ -152,7 +154,7 @@ typedef struct cake_instance_job {
  * - CAKE_EINVAL: The instance has no data directory, or the two directories overlap.
  * - CAKE_ECONFLICT: The directory is not empty.
  * - CAKE_ENOTFOUND: Its parent does not exist.
- * - CAKE_EBUSY: Another job is writing to it. */
+ * - CAKE_EBUSY: Another job is writing to it or copying the custom backend, or the store has outrun that copy. */
 CAKE_API int cake_instance_backup(cake_instance_t *instance, cake_instance_job_t *job, cake_cluster_outcome_t *outcome);
 
 /* Verifies a backup, and creates the data directory `path` of a new cluster with one node, as cake_restore does. Open

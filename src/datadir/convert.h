@@ -5,8 +5,7 @@
 
 #include <datacake/base.h>
 
-/* Works like cake_segments_copy, but creates an SQLite backend in `to`. The rows must have short keys and must not be
- * tombstones, as those of the groups. After an error, the caller removes `to`. */
+/* Works like cake_segments_copy, but creates an SQLite backend in `to`. After an error, the caller removes `to`. */
 int cake__convert_to_sqlite(const char *from, const char *to, const cake_log_t *log);
 
 #endif

@@ -253,6 +253,18 @@ int cake__datadir_own(cake__datadir_t *datadir)
     return err == 0 ? 0 : report(datadir, err, "cannot write %s/node: %s", datadir->path, strerror(errno));
 }
 
+/* A restore has its store in SQLite. Its first start may choose a custom backend instead, which then loads that store.
+ * The store moves aside, because the custom backend may use the same name. */
+static int change_to_custom_backend(cake__datadir_t *datadir)
+{
+    char path[CAKE__DATADIR_PATH_MAX + 32];
+    snprintf(path, sizeof(path), "%s/" CAKE__DATADIR_RESTORED_STORE, datadir->path);
+    if (access(path, F_OK) != 0 && (rename(datadir->store_path, path) != 0 || cake__dir_sync(datadir->path) != 0))
+        return report(datadir, CAKE_EIO, "cannot rename %s: %s", datadir->store_path, strerror(errno));
+    datadir->is_unowned = true;
+    return cake__datadir_own(datadir);
+}
+
 static int check_owner(cake__datadir_t *datadir, uint16_t node_id, const char *cluster_id, const char *storage)
 {
     cake__datadir_owner_t owner;
@@ -278,6 +290,9 @@ static int check_owner(cake__datadir_t *datadir, uint16_t node_id, const char *c
         return report(datadir, CAKE_ECONFLICT,
                       "%s holds data of cluster \"%s\", not of \"%s\"; use a different %s or %s", path, owner.cluster,
                       cluster_id, names->path, names->cluster_id);
+    if (strcmp(storage, CAKE__CUSTOM_BACKEND) == 0 && strcmp(owner.storage, "sqlite") == 0 &&
+        !cake__datadir_has(path, "generation"))
+        return change_to_custom_backend(datadir);
     if (strcmp(owner.storage, storage) != 0)
         return report(datadir, CAKE_ECONFLICT,
                       "%s was created with %s %s, not %s; use the original storage backend, or a different %s", path,
@@ -366,7 +381,7 @@ static int set_paths(cake__datadir_t *datadir, const char *path)
     while (len > 1 && path[len - 1] == '/')
         len--;
     if (len == 0 || len >= CAKE__DATADIR_PATH_MAX)
-        return report(datadir, CAKE_EINVAL, "the path of the data directory is empty or too long");
+        return report(datadir, CAKE_EINVAL, "the path of the data directory is empty or too long: \"%.200s\"", path);
     snprintf(datadir->path, sizeof(datadir->path), "%.*s", (int)len, path);
     snprintf(datadir->store_path, sizeof(datadir->store_path), "%s/store", datadir->path);
     snprintf(datadir->registers_path, sizeof(datadir->registers_path), "%s/registers", datadir->path);

@@ -6,6 +6,8 @@
  *   DIR/generation   a number that grows with each start: it tells a restarted node from its earlier run; written in
  *                    place
  *   DIR/store/       the storage
+ *   DIR/restored-store/
+ *                    the store of a restore, until a start has loaded it into a custom backend
  *   DIR/registers/   that of the registers, and the file that tells it from a copy (place.h)
  *   DIR/wal/         the write-ahead log of the Raft groups, with its own file "place"
  *   DIR/snapshots/   the snapshots of those groups
@@ -40,10 +42,14 @@
 #define CAKE__DATADIR_SEEDS             "seeds"
 #define CAKE__DATADIR_STRONG            "strong"
 #define CAKE__DATADIR_DIVERGED          "diverged"
+#define CAKE__DATADIR_RESTORED_STORE    "restored-store"
 #define CAKE__DATADIR_STAGING           "staging"
 #define CAKE__DATADIR_STAGING_MAX       (CAKE__DATADIR_PATH_MAX + 32)
 #define CAKE__DATADIR_DRAFT_SUFFIX      ".new"
 #define CAKE__DATADIR_PARTS_SUFFIX      ".parts"
+
+/* The data directory records this name of a backend if the program opens the backend of the store. */
+#define CAKE__CUSTOM_BACKEND "custom"
 
 typedef struct cake__datadir_owner {
     unsigned node_id;

@@ -9,6 +9,7 @@
  *   instance_settings.c the cluster settings of programs              digest.h     SHA-256
  *   follower.h  applying those settings                               settings_file.h   their copy on disk
  *   start.h     the start sequence of a node                          settings/    the table of all settings
+ *   row_copy.h  copying rows between backends
  *
  * The layer calls the operating system directly, and its functions block, except those of the follower. */
 #ifndef CAKE_DATADIR_FOR_SERVER_H

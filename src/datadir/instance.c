@@ -4,9 +4,13 @@
 #include "base/base.h"
 #include "base/number.h"
 #include "datadir/manifest.h"
+#include "datadir/row_copy.h"
 #include "datadir/start.h"
 #include "node/node.h"
+#include "node/start.h"
+#include "storage/storage.h"
 
+#include <errno.h>
 #include <stdlib.h>
 
 #include <datacake/backup.h>
@@ -18,40 +22,86 @@ static const cake__setting_names_t member_names = {"directory", "the node ID", "
 typedef struct {
     cake__instance_t *instance;
     cake_instance_options_t options;
+    cake_store_options_t store;
     cake__start_t start;
     cake_cluster_outcome_t outcome;
 } opening_t;
 
+static int copy_struct(opening_t *opening, const char *member, void *copy, size_t size, const void *given)
+{
+    if (given == NULL || cake__options_copy(copy, size, given) == 0)
+        return 0;
+    return cake__outcome_say(&opening->outcome, CAKE_EINVAL,
+                             "%s has the size %zu; initialize the struct with its macro, and set only the members that "
+                             "version %s has",
+                             member, *(const size_t *)given, cake_version());
+}
+
 static int take_options(opening_t *opening, const cake_instance_options_t *given)
 {
     cake_instance_options_t *options = &opening->options;
-    opening->start.registers = (cake_registers_options_t)CAKE_REGISTERS_OPTIONS_INIT;
-    if (given == NULL || cake__options_copy(options, sizeof *options, given) != 0 || options->node == NULL ||
-        cake__options_copy(&opening->start.node, sizeof opening->start.node, options->node) != 0 ||
-        (options->registers != NULL &&
-         cake__options_copy(&opening->start.registers, sizeof opening->start.registers, options->registers) != 0) ||
-        (options->groups != NULL &&
-         cake__options_copy(&opening->start.groups, sizeof opening->start.groups, options->groups) != 0))
-        return cake__outcome_say(
-            &opening->outcome, CAKE_EINVAL,
-            "the options lack the node's configuration, or a struct was not initialized with its macro");
+    cake__start_t *start = &opening->start;
+    start->registers = (cake_registers_options_t)CAKE_REGISTERS_OPTIONS_INIT;
+    if (copy_struct(opening, "options", options, sizeof *options, given) != 0 ||
+        copy_struct(opening, "options.node", &start->node, sizeof start->node, options->node) != 0 ||
+        copy_struct(opening, "options.store", &opening->store, sizeof opening->store, options->store) != 0 ||
+        copy_struct(opening, "options.registers", &start->registers, sizeof start->registers, options->registers) !=
+            0 ||
+        copy_struct(opening, "options.groups", &start->groups, sizeof start->groups, options->groups) != 0)
+        return CAKE_EINVAL;
+    if (options->node == NULL)
+        return cake__outcome_say(&opening->outcome, CAKE_EINVAL, "options.node is required, but is NULL");
     if (options->open_store != NULL && options->storage != NULL)
-        return cake__outcome_say(&opening->outcome, CAKE_EINVAL, "set either storage or open_store, but not both");
-    opening->start.groups.wal = opening->start.groups.snapshots = NULL;
-    options->storage = options->storage != NULL ? options->storage : "sqlite";
-    opening->start.node.cluster_id =
-        opening->start.node.cluster_id != NULL ? opening->start.node.cluster_id : "datacake";
-    if (strcmp(options->storage, "sqlite") != 0 && strcmp(options->storage, "lmdb") != 0)
-        return cake__outcome_say(&opening->outcome, CAKE_EINVAL, "the storage backend must be sqlite or lmdb, not %s",
+        return cake__outcome_say(&opening->outcome, CAKE_EINVAL, "storage must be NULL with open_store, not \"%s\"",
                                  options->storage);
-    if (opening->start.node.node_id == 0 ||
-        !cake__is_name(cake__slice_str(opening->start.node.cluster_id), CAKE__NODE_NAME_MAX))
-        return cake__outcome_say(&opening->outcome, CAKE_EINVAL,
-                                 "the node ID must not be 0, and the cluster ID must have 1 to %u bytes of text",
-                                 CAKE__NODE_NAME_MAX);
+    start->groups.wal = start->groups.snapshots = NULL;
+    options->storage = options->storage != NULL ? options->storage : "sqlite";
+    start->node.cluster_id = start->node.cluster_id != NULL ? start->node.cluster_id : "datacake";
+    if (strcmp(options->storage, "sqlite") != 0 && strcmp(options->storage, "lmdb") != 0)
+        return cake__outcome_say(&opening->outcome, CAKE_EINVAL, "storage must be sqlite or lmdb, not \"%s\"",
+                                 options->storage);
     if (options->consistent_dbs > UINT16_MAX)
-        return cake__outcome_say(&opening->outcome, CAKE_EINVAL, "the numbers of Redis databases are from 0 to 15");
+        return cake__outcome_say(&opening->outcome, CAKE_EINVAL,
+                                 "consistent_dbs is 0x%x, but the numbers of Redis databases are from 0 to 15",
+                                 options->consistent_dbs);
     return 0;
+}
+
+static void write_log(void *arg, cake_log_level_t level, const char *message)
+{
+    cake__instance_t *instance = arg;
+    if (level == CAKE_LOG_ERROR) {
+        cake__lock_take(&instance->errors_lock);
+        const size_t len = strlen(instance->errors);
+        snprintf(instance->errors + len, sizeof instance->errors - len, "%s%s", len > 0 ? "; " : "", message);
+        cake__lock_give(&instance->errors_lock);
+    }
+    cake__log(&instance->program_log, level, "%s", message);
+}
+
+static void open_log(cake__instance_t *instance, cake_node_config_t *node)
+{
+    const cake_log_t *given = node->env != NULL ? &node->env->log : node->log != NULL ? node->log : &cake__log_default;
+    cake__lock_init(&instance->errors_lock);
+    instance->program_log = *given;
+    instance->log = (cake_log_t){write_log, instance, given->least < CAKE_LOG_ERROR ? given->least : CAKE_LOG_ERROR};
+    node->log = &instance->log;
+}
+
+/* Says which action has failed, and gives the logged errors as the reason. */
+CAKE_PRINTF(3, 4) static int fail(opening_t *opening, int err, const char *format, ...)
+{
+    cake__instance_t *instance = opening->instance;
+    char action[CAKE_CLUSTER_MESSAGE_MAX / 4];
+    va_list arguments;
+    va_start(arguments, format);
+    vsnprintf(action, sizeof action, format, arguments);
+    va_end(arguments);
+    cake__lock_take(&instance->errors_lock);
+    cake__outcome_say(&opening->outcome, err, "cannot %s: %s", action,
+                      instance->errors[0] != 0 ? instance->errors : cake_strerror(err));
+    cake__lock_give(&instance->errors_lock);
+    return err;
 }
 
 /* A backup has no generation until a server has started in it. */
@@ -121,10 +171,42 @@ static int record_consistent_dbs(const cake__instance_t *instance, cake_storage_
     return err;
 }
 
+/* The restored store loses its name durably before the node starts, or a later start would load it a second time. */
+static int load_restored_store(cake__instance_t *instance, cake_storage_t *storage)
+{
+    const char *dir = instance->directory.path;
+    char path[CAKE__DATADIR_PATH_MAX + 32], loaded[sizeof path + 8];
+    cake_storage_t *restored = NULL;
+    snprintf(path, sizeof path, "%s/" CAKE__DATADIR_RESTORED_STORE, dir);
+    snprintf(loaded, sizeof loaded, "%s.old", path);
+    int err = cake__open_backend((cake__backend_options_t){"sqlite", .log = &instance->log}, path, &restored);
+    if (err == 0 && restored->ops->lanes(restored) > storage->ops->lanes(storage))
+        err = CAKE__REFUSE(&instance->log, CAKE_ECONFLICT, "the backup in %s needs a backend with at least %u lanes",
+                           dir, restored->ops->lanes(restored));
+    else if (err == 0 && (err = cake__copy_rows(restored, storage)) == CAKE_ECONFLICT)
+        cake__log(&instance->log, CAKE_LOG_ERROR,
+                  "%s has a restored backup, but the backend has rows; start the node with an empty backend", dir);
+    cake_storage_close(restored);
+    if (err == 0 && (rename(path, loaded) != 0 || cake__dir_sync(dir) != 0))
+        err = CAKE__REFUSE(&instance->log, CAKE_EIO, "cannot rename %s: %s", path, strerror(errno));
+    if (err == 0)
+        cake__datadir_remove_tree(loaded);
+    return err;
+}
+
+/* The store enforces the limit of an in-memory backend only if it has that backend without a wrapper. */
 static int open_custom_store(cake_storage_t **storage, void *arg)
 {
     const opening_t *opening = arg;
-    return opening->options.open_store(storage, opening->options.arg);
+    cake__instance_t *instance = opening->instance;
+    int err = opening->options.open_store(storage, opening->options.arg);
+    if (err != 0 || *storage == NULL || !instance->has_directory)
+        return err;
+    if (cake__datadir_has(instance->directory.path, CAKE__DATADIR_RESTORED_STORE))
+        err = load_restored_store(instance, *storage);
+    if (err == 0 && cake__memory_limit(*storage) == 0 && (err = cake__share_backend(storage)) == 0)
+        instance->custom_store = *storage;
+    return err;
 }
 
 static int on_registers(cake_storage_t *storage, void *arg)
@@ -139,9 +221,7 @@ static int on_registers(cake_storage_t *storage, void *arg)
 static int explain(opening_t *opening, const char *part, int err)
 {
     const char *path = opening->options.path != NULL ? opening->options.path : "memory";
-    return err == 0 ? 0
-                    : cake__outcome_say(&opening->outcome, err, "cannot open the %s in %s: %s", part, path,
-                                        cake_strerror(err));
+    return err == 0 ? 0 : fail(opening, err, "open the %s in %s", part, path);
 }
 
 static int explain_step(opening_t *opening, int err)
@@ -149,12 +229,15 @@ static int explain_step(opening_t *opening, int err)
     cake_cluster_outcome_t *outcome = &opening->outcome;
     switch (opening->start.step) {
     case CAKE__START_NODE:
-        return cake__outcome_say(outcome, err, "cannot start the node: %s", cake_strerror(err));
+        if (err == CAKE_EIO) /* The environment, which has refused the address, does not know the member's name. */
+            return fail(opening, err, "start the node with listen_addr \"%s\"",
+                        cake__shown(opening->start.node.listen_addr));
+        return fail(opening, err, "start the node");
     case CAKE__START_STORE_BACKEND:
     case CAKE__START_STORE:
         if (opening->options.open_store == NULL)
             return explain(opening, "store", err);
-        return cake__outcome_say(outcome, err, "cannot open the store in the custom backend: %s", cake_strerror(err));
+        return fail(opening, err, "open the store in the custom backend");
     case CAKE__START_OWNER:
         return cake__outcome_say(outcome, err, "%s", opening->instance->directory.message);
     case CAKE__START_REGISTER_RECORDS:
@@ -237,7 +320,9 @@ static int open_parts(opening_t *opening)
     cake__instance_t *instance = opening->instance;
     instance->directory.lock = -1;
     instance->has_directory = opening->options.path != NULL;
-    instance->log = opening->start.node.log != NULL ? *opening->start.node.log : cake__log_default;
+    open_log(instance, &opening->start.node);
+    if (cake__node_check_names(&opening->start.node, &instance->log) != 0) /* The directory records these names. */
+        return fail(opening, CAKE_EINVAL, "start the node");
     int err = instance->has_directory ? open_directory(opening) : 0;
     err = err != 0 ? err : run_start(opening);
     err = err != 0 ? err : follow_settings(opening);
@@ -282,6 +367,7 @@ int cake_instance_close(cake_instance_t *instance)
         CAKE_ASSERT(err == 0);
     }
     cake__datadir_close(&own->directory);
+    cake__lock_destroy(&own->errors_lock);
     free(instance);
     return 0;
 }

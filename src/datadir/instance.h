@@ -4,12 +4,10 @@
 
 #include <datacake/instance.h>
 
+#include "base/lock.h"
 #include "cluster/outcome.h"
 #include "datadir/datadir.h"
 #include "datadir/follower.h"
-
-/* The data directory records this name of a backend if the program opens the backend of the store. */
-#define CAKE__CUSTOM_BACKEND "custom"
 
 struct cake__instance;
 
@@ -32,7 +30,12 @@ typedef struct cake__instance {
     cake_instance_t parts; /* This member is first, so that the program's pointer leads to the struct. */
     bool has_directory;
     cake__datadir_t directory;
-    cake_log_t log; /* The backends use this copy of the node's hook. */
+    /* The node and the backends use `log`, which passes each line on to the program. It also collects the first errors,
+     * because the part that refuses a setting logs the reason, and a failed start returns that reason. */
+    cake_log_t log, program_log;
+    cake__lock_t errors_lock;
+    char errors[CAKE_CLUSTER_MESSAGE_MAX / 2];
+    cake_storage_t *custom_store; /* The store owns this result of cake__share_backend. It may be NULL. */
     cake__settings_follower_t follower;
     const struct cake_http_library *http; /* This member is NULL unless the endpoint is open. */
     void *endpoint;

@@ -1,8 +1,10 @@
 /* instance_backup.c has the backups and restores of <datacake/instance.h>. */
 #include "base/base.h"
+#include "cluster/backup/restore.h"
 #include "datadir/chunks.h"
 #include "datadir/instance.h"
 #include "datadir/backends.h"
+#include "datadir/row_copy.h"
 #include "datadir/snapshot.h"
 #include "register/voters.h"
 
@@ -162,6 +164,21 @@ static int open_part(const char *path, cake_storage_t **storage, void *arg)
     return 0;
 }
 
+/* The rows of a custom backend go to SQLite, so that the backup can be checked, and restored without that backend. */
+static int copy_custom_store(const char *path, void *arg)
+{
+    cake__instance_t *instance = ((work_t *)arg)->instance;
+    cake_storage_t *from = instance->custom_store, *to = NULL;
+    const cake__backend_options_t options = {"sqlite", from->ops->lanes(from), .log = &instance->log};
+    int err = cake__open_backend(options, path, &to);
+    if (err == 0)
+        err = cake__copy_rows(from, to);
+    if (err == 0)
+        err = cake_storage_mark_copy(to);
+    cake_storage_close(to);
+    return err;
+}
+
 static int copy_part(work_t *work, unsigned part, const char *step)
 {
     const cake_backup_options_t options = {.size = sizeof options,
@@ -171,9 +188,10 @@ static int copy_part(work_t *work, unsigned part, const char *step)
                                            .is_canceled = is_canceled,
                                            .arg = work};
     cake_cluster_outcome_t outcome = CAKE_CLUSTER_OUTCOME_INIT;
+    const cake__copy_store_fn copy_store = work->instance->custom_store != NULL ? copy_custom_store : NULL;
     work->part = part;
     int err = begin_step(work, step);
-    if (err == 0 && (err = cake_backup(work->instance->parts.node, &options, &outcome)) != 0)
+    if (err == 0 && (err = cake__backup_with(work->instance->parts.node, &options, copy_store, &outcome)) != 0)
         keep_error(outcome.message, work);
     return err;
 }
@@ -229,13 +247,12 @@ static int fill_backup(work_t *work)
 
 static int back_up(work_t *work)
 {
-    if (!work->instance->has_directory)
+    work->owner = work->instance->directory.owner;
+    if (work->instance->custom_store != NULL)
+        snprintf(work->owner.storage, sizeof work->owner.storage, "sqlite");
+    if (!work->instance->has_directory || strcmp(work->owner.storage, CAKE__CUSTOM_BACKEND) == 0)
         return cake__report(&work->draft.reporter, CAKE_EINVAL,
                             "this node keeps its data in memory; back up through a node with a data directory");
-    work->owner = work->instance->directory.owner;
-    if (strcmp(work->owner.storage, CAKE__CUSTOM_BACKEND) == 0)
-        return cake__report(&work->draft.reporter, CAKE_EINVAL,
-                            "this node has a custom storage backend; back up through a node with sqlite or lmdb");
     snprintf(work->draft.from, sizeof work->draft.from, "%s", work->instance->directory.path);
     const int err = find_target(work, work->job->backup);
     return err != 0 ? err : fill_target(work, fill_backup);

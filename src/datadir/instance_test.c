@@ -1,5 +1,7 @@
 /* These tests run one real node. bindings/python/tests/interchange_test.py exchanges its files with the server. */
 #include "datadir/for_server.h"
+#include "datadir/scratch_test.h"
+#include "node/node.h"
 #include "store/found.h"
 
 #include <fcntl.h>
@@ -16,19 +18,6 @@
 #include <datacake/instance.h>
 #include <datacake/segments.h>
 #include <datacake/sqlite.h>
-
-static int enter_scratch(void **state)
-{
-    char *dir = *state = strdup("/tmp/datacake-instance-XXXXXX");
-    return dir != NULL && mkdtemp(dir) != NULL ? chdir(dir) : -1;
-}
-
-static int remove_scratch(void **state)
-{
-    cake__datadir_remove_tree(*state);
-    free(*state);
-    return 0;
-}
 
 static int try_to_open(const char *path, uint16_t id, const char *cluster, const char *storage, cake_instance_t **out)
 {
@@ -114,6 +103,102 @@ static void bad_settings_create_nothing(void **state)
     assert_int_equal(cake_instance_open(NULL, &instance, NULL), CAKE_EINVAL);
     assert_int_equal(cake_instance_restore("data", NULL, NULL), CAKE_EINVAL);
     assert_false(cake__datadir_has(".", "data"));
+}
+
+static void keep_line(void *line, cake_log_level_t level, const char *message)
+{
+    snprintf(line, 256, "%s", message);
+}
+
+static void expect_refusal(cake_node_config_t node, cake_instance_options_t options, int err, const char *words)
+{
+    char line[256];
+    const cake_log_t log = {keep_line, line, CAKE_LOG_ERROR};
+    cake_cluster_outcome_t outcome = CAKE_CLUSTER_OUTCOME_INIT;
+    cake_instance_t *instance;
+    node.size = sizeof node;
+    node.node_id = 7;
+    node.listen_addr = node.listen_addr != NULL ? node.listen_addr : "127.0.0.1:0";
+    node.log = &log;
+    options.size = sizeof options;
+    options.node = &node;
+    assert_int_equal(cake_instance_open(&options, &instance, &outcome), err);
+    assert_null(instance);
+    if (strstr(outcome.message, words) == NULL)
+        fail_msg("the message lacks '%s': %s", words, outcome.message);
+}
+
+static void an_error_names_the_setting_of_the_node(void **state)
+{
+    cake_instance_t *other = open_ready(NULL);
+    const char *const seeds[] = {"127.0.0.1:1", "portless"};
+    const cake_tls_config_t missing = {"no.crt", "no.key", "no.ca"},
+                            short_key = {.cluster_key = "k", .cluster_key_len = 1};
+    const struct {
+        cake_node_config_t node;
+        int err;
+        const char *words;
+    } cases[] = {
+        {{.listen_addr = "nowhere"}, CAKE_EPARSE, "listen_addr \"nowhere\""},
+        {{.listen_addr = "nowhere", .env = cake_node_env(other->node)}, CAKE_EPARSE, "listen_addr \"nowhere\""},
+        {{.listen_addr = "0.0.0.0:0"}, CAKE_EINVAL, "listen_addr \"0.0.0.0:0\" is a wildcard"},
+        {{.listen_addr = cake_node_address(other->node)}, CAKE_EADDRINUSE, cake_node_address(other->node)},
+        {{.public_addr = "shop"}, CAKE_EPARSE, "public_addr \"shop\""},
+        {{.seeds = seeds, .seed_count = 2}, CAKE_EPARSE, "seeds[1] \"portless\""},
+        {{.seeds = seeds, .seed_count = 65}, CAKE_ETOOBIG, "seed_count is 65"},
+        {{.cluster_id = ""}, CAKE_EINVAL, "cluster_id \"\""},
+        {{.data_center = "a\tb"}, CAKE_EINVAL, "data_center \"a\tb\""},
+        {{.cluster_key_count = 9}, CAKE_EINVAL, "cluster_key_count is 9"},
+        {{.tls = &missing},
+         CAKE_ENOTFOUND,
+         "cannot read no.crt: no such file or directory; cannot use tls with cert_file"},
+        {{.tls = &short_key}, CAKE_EINVAL, "cluster_key_len 1"},
+        {{.worker_lanes = 65}, CAKE_EINVAL, "worker_lanes must be at most 64, not 65"},
+        {{.generation = UINT64_MAX}, CAKE_EINVAL, "generation 18446744073709551615"},
+    };
+    for (size_t i = 0; i < CAKE_COUNT_OF(cases); i++)
+        expect_refusal(cases[i].node, (cake_instance_options_t){0}, cases[i].err, cases[i].words);
+    assert_int_equal(cake_instance_close(other), 0);
+}
+
+static void an_error_names_the_option_of_the_instance(void **state)
+{
+    const cake_machine_t machine = {.size = sizeof machine, .kind = "idle"}, *const machines[] = {&machine};
+    const cake_groups_options_t idle = {.size = sizeof idle, .machines = machines, .machine_count = 1};
+    const cake_groups_options_t many = {.size = sizeof many, .machines = machines, .machine_count = 65};
+    const struct {
+        cake_instance_options_t options;
+        const char *words;
+    } cases[] = {
+        {{.storage = "paper"}, "storage must be sqlite or lmdb, not \"paper\""},
+        {{.consistent_dbs = 1u << 16}, "consistent_dbs is 0x10000"},
+        {{.store = &(cake_store_options_t){0}}, "options.store has the size 0"},
+        {{.registers = &(cake_registers_options_t){0}}, "options.registers has the size 0"},
+        {{.groups = &idle}, "machines[0] with the kind \"idle\" must have create"},
+        {{.groups = &many}, "machine_count is 65"},
+    };
+    for (size_t i = 0; i < CAKE_COUNT_OF(cases); i++)
+        expect_refusal((cake_node_config_t){0}, cases[i].options, CAKE_EINVAL, cases[i].words);
+}
+
+static int check_preparation(cake_instance_t *instance, void *result)
+{
+    assert_true(instance->store != NULL && instance->registers != NULL && instance->node->is_preparing);
+    return (*(int *)result)++;
+}
+
+static void a_program_prepares_before_the_node_serves_its_peers(void **state)
+{
+    const cake_node_config_t node = {.size = sizeof node, .node_id = 7, .listen_addr = "127.0.0.1:0"};
+    int result = CAKE_EIO;
+    const cake_instance_options_t options = {
+        .size = sizeof options, .path = "data", .node = &node, .prepare = check_preparation, .arg = &result};
+    cake_instance_t *instance;
+    expect_refusal(node, options, CAKE_EIO, "the callback prepare has failed");
+    result = 0;
+    assert_int_equal(cake_instance_open(&options, &instance, NULL), 0);
+    assert_true(result == 1 && !instance->node->is_preparing);
+    assert_int_equal(cake_instance_close(instance), 0);
 }
 
 static void describe_value_limit(const cake_setting_t *setting, void *text)
@@ -500,8 +585,6 @@ static void a_copy_of_python_is_detected_when_it_is_unpacked_over_the_directory(
     assert_int_not_equal(copy.number, original.number);
 }
 
-#define IN_SCRATCH(test) cmocka_unit_test_setup_teardown(test, enter_scratch, remove_scratch)
-
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -509,6 +592,9 @@ int main(void)
         IN_SCRATCH(parts_close_only_in_their_order),
         IN_SCRATCH(a_damaged_part_is_refused_before_the_store_opens),
         IN_SCRATCH(bad_settings_create_nothing),
+        IN_SCRATCH(an_error_names_the_setting_of_the_node),
+        IN_SCRATCH(an_error_names_the_option_of_the_instance),
+        IN_SCRATCH(a_program_prepares_before_the_node_serves_its_peers),
         IN_SCRATCH(a_stored_setting_overrides_the_options),
         IN_SCRATCH(a_program_keeps_the_key_of_a_server),
         IN_SCRATCH(a_canceled_job_leaves_nothing),

@@ -555,7 +555,7 @@ static cake__usage_t usage_of(cake_storage_t *storage)
     return usage;
 }
 
-uint64_t cake__memory_limit(cake_storage_t *storage)
+CAKE_API uint64_t cake__memory_limit(cake_storage_t *storage)
 {
     return usage_of(storage).max_bytes;
 }

@@ -5,6 +5,7 @@
 
 #include "cluster/backup/backup_shards.h"
 #include "cluster/backup/for_server.h"
+#include "cluster/backup/restore.h"
 #include "cluster/group_list.h"
 #include "cluster/transfer.h"
 #include "group/remote/export.h"
@@ -33,7 +34,8 @@ typedef struct {
 typedef struct {
     cake_node_t *node;
     cake_backup_options_t options;
-    bool may_omit; /* The groups of programs are optional. */
+    bool may_omit;                  /* The groups of programs are optional. */
+    cake__copy_store_fn copy_store; /* If this function is set, it replaces the backup of the store's backend. */
     cake_groups_operation_t cancellation;
     cake_cluster_outcome_t outcome;
     cake__cluster_parts_t parts; /* The backup is a caller of the store and the registers, so neither can be freed. */
@@ -297,7 +299,10 @@ static int back_up_store(backup_t *backup)
     if ((err = cake__sync_quorum(store, backup->options.is_canceled, backup->options.arg)) != 0)
         return cake__outcome_say(&backup->outcome, err, "cannot back up the documents: %s",
                                  cake__sync_quorum_failure(err));
-    if ((err = store->storage->ops->backup(store->storage, part_path(backup, "store"))) != 0)
+    const char *path = part_path(backup, "store");
+    err = backup->copy_store != NULL ? backup->copy_store(path, backup->options.arg)
+                                     : store->storage->ops->backup(store->storage, path);
+    if (err != 0)
         return cake__outcome_say(&backup->outcome, err, "cannot copy the store to %s: %s", backup->path,
                                  cake_strerror(err));
     if (cake__sharded_census(store) != census)
@@ -324,7 +329,8 @@ static int enter_parts(void *arg)
 static int back_up_parts(backup_t *backup)
 {
     int err = cake__node_call(backup->node, enter_parts, backup);
-    if (err == 0 && backup->parts.store != NULL && backup->parts.store->storage->ops->backup == NULL)
+    if (err == 0 && backup->parts.store != NULL && backup->copy_store == NULL &&
+        backup->parts.store->storage->ops->backup == NULL)
         err = cake__outcome_say(&backup->outcome, CAKE_EUNAVAILABLE,
                                 "the store's storage backend does not support backups");
     if (err == 0 && backup->parts.registers != NULL)
@@ -369,9 +375,9 @@ static bool take_options(cake_backup_options_t *chosen, const cake_backup_option
 }
 
 static int back_up(cake_node_t *node, const cake_backup_options_t *options, bool may_omit,
-                   cake_cluster_outcome_t *outcome)
+                   cake__copy_store_fn copy_store, cake_cluster_outcome_t *outcome)
 {
-    backup_t backup = {.node = node, .may_omit = may_omit};
+    backup_t backup = {.node = node, .may_omit = may_omit, .copy_store = copy_store};
     if (!cake__outcome_is_valid(outcome))
         return CAKE_EINVAL;
     int err = take_options(&backup.options, options) ? cake__node_hold(node) : CAKE_EINVAL;
@@ -384,11 +390,17 @@ static int back_up(cake_node_t *node, const cake_backup_options_t *options, bool
 
 int cake_backup(cake_node_t *node, const cake_backup_options_t *options, cake_cluster_outcome_t *outcome)
 {
-    return back_up(node, options, false, outcome);
+    return back_up(node, options, false, NULL, outcome);
+}
+
+int cake__backup_with(cake_node_t *node, const cake_backup_options_t *options, cake__copy_store_fn copy_store,
+                      cake_cluster_outcome_t *outcome)
+{
+    return back_up(node, options, false, copy_store, outcome);
 }
 
 int cake__backup_available_groups(cake_node_t *node, const cake_backup_options_t *options,
                                   cake_cluster_outcome_t *outcome)
 {
-    return back_up(node, options, true, outcome);
+    return back_up(node, options, true, NULL, outcome);
 }

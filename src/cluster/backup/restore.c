@@ -125,6 +125,23 @@ int cake__read_stored_choices(cake_storage_t *registers, unsigned *voters, bool 
     return err == CAKE_ENOTFOUND || err == CAKE_EUNAVAILABLE ? 0 : err;
 }
 
+static int note_joined(void *has_joined, cake_slice_t name, cake_slice_t value)
+{
+    *(bool *)has_joined |= name.len == strlen(CAKE_JOINED_META);
+    return 0;
+}
+
+int cake_storage_mark_copy(cake_storage_t *storage)
+{
+    const cake_meta_write_t mark = {cake__slice_str(CAKE_JOINED_META), cake__slice_str(CAKE_JOINED_IN_COPY)};
+    bool has_joined = false;
+    const int err =
+        storage == NULL ? CAKE_EINVAL : storage->ops->metas(storage, 0, mark.name, note_joined, &has_joined);
+    if (err != 0 || !has_joined)
+        return err != 0 ? err : CAKE_ENOTJOINED;
+    return storage->ops->write(storage, &(cake_batch_t){.metas = &mark, .meta_count = 1});
+}
+
 int cake_store_find_shards(cake_storage_t *storage)
 {
     return storage == NULL ? CAKE_EINVAL : cake__store_find_plan(storage);

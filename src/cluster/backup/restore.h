@@ -1,9 +1,15 @@
-/* restore.h declares the parts of a restore that the backups of data directories use too. The functions block, and no
- * node may have opened the storage backends. */
+/* restore.h declares the parts of a backup and a restore that data directories use too. The functions block, and no
+ * node may have opened the storage backends that they receive. */
 #ifndef CAKE_CLUSTER_BACKUP_RESTORE_H
 #define CAKE_CLUSTER_BACKUP_RESTORE_H
 
 #include <datacake/backup.h>
+
+/* Works like cake_backup. Unless copy_store is NULL, it copies the store into a new directory in place of the function
+ * `backup` of the store's backend, and receives options->arg. */
+typedef int (*cake__copy_store_fn)(const char *path, void *arg);
+CAKE_API int cake__backup_with(cake_node_t *node, const cake_backup_options_t *options, cake__copy_store_fn copy_store,
+                               cake_cluster_outcome_t *outcome);
 
 /* Works like cake_restore. `stream` is the ID of the backup's chunks, from cake_shard_check. The sharded keyspaces then
  * accept only those chunks. With the ID 0, they accept the chunks of any backup. */

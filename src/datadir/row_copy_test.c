@@ -1,0 +1,190 @@
+/* These tests copy a backend while it is written, and back up and restore a node with a custom backend. */
+#include "datadir/row_copy.h"
+
+#include "base/bytes.h"
+#include "base/map.h"
+#include "datadir/scratch_test.h"
+
+#include <datacake/backup.h>
+#include <datacake/instance.h>
+#include <datacake/sqlite.h>
+
+#define ROWS 3000u /* The copy needs several pages for this many rows. */
+
+static void write_row(cake_storage_t *storage, cake_write_kind_t kind, const char *keyspace, unsigned key, uint64_t hlc)
+{
+    cake_write_t write = {kind, cake_slice_str(keyspace), {&key, sizeof key}, .hlc = hlc, .dot = {1, hlc}};
+    const cake_meta_write_t meta = {cake_slice_str("last"), {&hlc, sizeof hlc}};
+    assert_true(cake_id_of_key(write.key, &write.id));
+    write.value = kind == CAKE_WRITE_PUT ? meta.value : write.value;
+    assert_int_equal(storage->ops->write(storage, &(cake_batch_t){0, &write, 1, &meta, 1}), 0);
+}
+
+typedef struct {
+    cake_storage_t *source;
+    unsigned rounds;
+} writer_t;
+
+/* Each write of the target lets the store change rows that the copy has read, and rows that it has not read. */
+static void write_meanwhile(void *arg, const cake_storage_call_t *call)
+{
+    writer_t *writer = arg;
+    if (strcmp(call->name, "write") != 0 || writer->rounds == 3)
+        return;
+    const unsigned round = writer->rounds++;
+    for (unsigned key = round * 10; key < ROWS; key += 100) {
+        for (unsigned kind = CAKE_WRITE_PUT; kind <= CAKE_WRITE_ERASE; kind++)
+            write_row(writer->source, kind, "docs", key + kind, 2 + round);
+    }
+    write_row(writer->source, CAKE_WRITE_PUT, "later", round, 2 + round);
+    cake_storage_t *second;
+    assert_int_equal(cake_memory_open(&second), 0);
+    assert_int_equal(cake__copy_rows(writer->source, second), CAKE_EBUSY);
+    cake_storage_close(second);
+}
+
+static int add_row(void *sum, const cake_row_t *row)
+{
+    *(uint64_t *)sum += cake__mix64(cake__load_le(row->key.data, 4) << 8 | row->hlc << 1 | row->is_tombstone);
+    return 0;
+}
+
+static int add_meta(void *sum, cake_slice_t name, cake_slice_t value)
+{
+    *(uint64_t *)sum += cake__load_le(value.data, 8);
+    return 0;
+}
+
+static uint64_t sum_up(cake_storage_t *storage)
+{
+    uint64_t sum = 0;
+    assert_int_equal(storage->ops->metadata(storage, cake_slice_str("docs"), add_row, &sum), 0);
+    assert_int_equal(storage->ops->metadata(storage, cake_slice_str("later"), add_row, &sum), 0);
+    assert_int_equal(storage->ops->metas(storage, 0, cake_slice_str(""), add_meta, &sum), 0);
+    return sum;
+}
+
+static void a_copy_has_the_writes_that_arrive_meanwhile(void **state)
+{
+    writer_t writer = {0};
+    cake_storage_t *target;
+    const cake_instrument_options_t options = {.size = sizeof options, .call = write_meanwhile, .arg = &writer};
+    assert_int_equal(cake_memory_open(&writer.source), 0);
+    assert_int_equal(cake__share_backend(&writer.source), 0);
+    for (unsigned key = 0; key < ROWS; key++)
+        write_row(writer.source, key % 7 == 0 ? CAKE_WRITE_TOMBSTONE : CAKE_WRITE_PUT, "docs", key, 1);
+    assert_int_equal(cake_memory_open(&target), 0);
+    assert_int_equal(cake_storage_instrument(target, &options, &target), 0);
+    assert_int_equal(cake__copy_rows(writer.source, target), 0);
+    assert_int_equal(writer.rounds, 3);
+    assert_int_equal(sum_up(target), sum_up(writer.source));
+    assert_int_equal(cake__copy_rows(writer.source, target), CAKE_ECONFLICT);
+    cake_storage_close(target);
+    cake_storage_close(writer.source);
+}
+
+typedef struct {
+    const char *path;
+    unsigned lanes;
+} custom_t;
+
+static int open_custom(cake_storage_t **storage, void *arg)
+{
+    const custom_t *custom = arg;
+    const cake_sqlite_options_t options = {.size = sizeof options, .lanes = custom->lanes};
+    return cake_sqlite_open(custom->path, &options, storage);
+}
+
+static int open_node(const char *path, custom_t custom, cake_instance_t **instance)
+{
+    const cake_node_config_t node = {.size = sizeof node, .node_id = 7, .listen_addr = "127.0.0.1:0"};
+    const cake_instance_options_t options = {
+        .size = sizeof options, .path = path, .node = &node, .open_store = open_custom, .arg = &custom};
+    const int err = cake_instance_open(&options, instance, NULL);
+    return err != 0 ? err : cake_store_wait_for((*instance)->store, NULL, 0, 120000);
+}
+
+static const char *const keyspaces[] = {"a", "b", "c", "d", "e", "f"};
+
+static void put_everywhere(cake_instance_t *instance, const char *key)
+{
+    for (size_t i = 0; i < CAKE_COUNT_OF(keyspaces); i++)
+        assert_int_equal(cake_store_put(instance->store, keyspaces[i], cake_key_str(key), "v", 1, CAKE_QUORUM), 0);
+}
+
+static int count_meta(void *count, cake_slice_t name, cake_slice_t value)
+{
+    ++*(size_t *)count;
+    return 0;
+}
+
+static int read_mark(void *mark, cake_slice_t name, cake_slice_t value)
+{
+    *(char *)mark = *(const char *)value.data;
+    return 0;
+}
+
+static void expect_mark(cake_storage_t *storage, char expected)
+{
+    char mark = 0;
+    assert_int_equal(storage->ops->metas(storage, 0, cake_slice_str(CAKE_JOINED_META), read_mark, &mark), 0);
+    assert_int_equal(mark, expected);
+}
+
+/* The new backend has other lanes, and is in the place where the restore has put its own store. */
+static void a_backup_restores_into_a_custom_backend(void **state)
+{
+    custom_t old = {"rows", 2}, new = {"restored/store", 3};
+    cake_instance_job_t job = {.size = sizeof job, .backup = "backup"};
+    cake_instance_t *instance;
+    cake_storage_t *storage;
+    cake_doc_t *doc;
+    size_t count = 0;
+    assert_int_equal(open_node("data", old, &instance), 0);
+    put_everywhere(instance, "before");
+    assert_int_equal(cake_instance_backup(instance, &job, NULL), 0);
+    assert_int_equal(cake_instance_close(instance), 0);
+    assert_int_equal(cake_instance_restore("restored", &job, NULL), 0);
+    assert_string_equal(job.storage, "sqlite");
+    assert_int_equal(open_node("restored", old, &instance), CAKE_ECONFLICT);
+    assert_int_equal(open_node("restored", (custom_t){"narrow", 1}, &instance), CAKE_ECONFLICT);
+    for (int start = 0; start < 2; start++) {
+        assert_int_equal(open_node("restored", new, &instance), 0);
+        assert_int_equal(cake_store_get(instance->store, "f", cake_key_str("before"), &doc), 0);
+        cake_doc_free(doc);
+        put_everywhere(instance, "after");
+        assert_int_equal(cake_instance_close(instance), 0);
+    }
+    assert_int_equal(open_custom(&storage, &new), 0);
+    for (unsigned lane = 0; lane < new.lanes; lane++)
+        assert_int_equal(storage->ops->metas(storage, lane, cake_slice_str("ks/"), count_meta, &count), 0);
+    assert_int_equal(count, CAKE_COUNT_OF(keyspaces));
+    expect_mark(storage, 1);
+    assert_int_equal(cake_storage_mark_copy(storage), 0);
+    expect_mark(storage, CAKE_JOINED_IN_COPY[0]);
+    cake_storage_close(storage);
+    assert_int_equal(cake_sqlite_open("backup/store", NULL, &storage), 0);
+    expect_mark(storage, CAKE_JOINED_IN_COPY[0]);
+    cake_storage_close(storage);
+}
+
+static void a_directory_that_has_run_keeps_its_backend(void **state)
+{
+    const cake_node_config_t node = {.size = sizeof node, .node_id = 7, .listen_addr = "127.0.0.1:0"};
+    const cake_instance_options_t options = {.size = sizeof options, .path = "data", .node = &node};
+    cake_instance_t *instance;
+    assert_int_equal(cake_instance_open(&options, &instance, NULL), 0);
+    assert_int_equal(cake_instance_close(instance), 0);
+    assert_int_equal(open_node("data", (custom_t){"rows", 1}, &instance), CAKE_ECONFLICT);
+    assert_true(cake__datadir_has("data", "store"));
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        IN_SCRATCH(a_copy_has_the_writes_that_arrive_meanwhile),
+        IN_SCRATCH(a_backup_restores_into_a_custom_backend),
+        IN_SCRATCH(a_directory_that_has_run_keeps_its_backend),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
