@@ -354,8 +354,11 @@ int cake_storage_suite_run_with(const cake_storage_suite_options_t *options, cak
             passed += !suite.failed && !suite.skipped;
         }
     }
-    if (report != NULL)
-        fprintf(report, "%u passed, %u failed, %u skipped\n", passed, failed, skipped);
+    if (report != NULL) /* The operating system keeps the unsynced data of a killed process. */
+        fprintf(report,
+                "note     the suite cannot test that write syncs its data to disk, which a power failure requires\n"
+                "%u passed, %u failed, %u skipped\n",
+                passed, failed, skipped);
     return failed == 0 ? 0 : CAKE_EINTERNAL;
 }
 

@@ -276,7 +276,11 @@ MANY_CALLS = Change("redis/cross_shard_test.py", "1000000 do redis.call('SET', '
                     "1000 do redis.call('SET', 'k' .. i, 0) end string.rep('x', 1e9)",
                     "a script may make more than 100,000 calls to other shards")
 
-CHANGED_SINCE_0_5_0: list[Change] = [DAMAGED_INDEX, LMDB_RECORDS, NEW_COMMANDS, LATE_LOG_LINE, MANY_CALLS,
+CUSTOM_BACKUP = Change("../bindings/python/tests/storage_test.py",
+                       'self.assertRaisesRegex(datacake.InvalidError, "custom storage", first.backup, ', "first.backup(",
+                       "a node with a custom backend can make a backup")
+
+CHANGED_SINCE_0_5_0: list[Change] = [DAMAGED_INDEX, LMDB_RECORDS, NEW_COMMANDS, LATE_LOG_LINE, MANY_CALLS, CUSTOM_BACKUP,
                                      announce_redis_port("redis/consistent_server_test.py")]
 
 CHANGES = {"0.1.0": CHANGED_SINCE_0_1_0, "0.2.0": CHANGED_SINCE_0_2_0, "0.3.0": CHANGED_SINCE_0_3_0,

@@ -5,7 +5,7 @@ import pathlib
 from collections.abc import Callable
 from typing import Any, Literal
 
-from . import _c
+from . import _c, errors
 from ._c import ffi, lib
 from ._job import Job
 from ._progress import Progress
@@ -22,7 +22,7 @@ class Backup:
 
     :param id: The node ID.
     :param cluster: The name of the cluster.
-    :param storage: The storage backend.
+    :param storage: The storage backend. An empty :class:`StorageBackend` can take the place of ``"sqlite"``.
     """
 
     id: int
@@ -61,7 +61,10 @@ async def _run_on_node(runtime: Runtime, function: str, backup: Path, progress: 
 
 
 async def back_up(runtime: Runtime, backup: Path, progress: Progress | None) -> Backup:
-    return await _run_on_node(runtime, "instance_backup", backup, progress)
+    try:
+        return await _run_on_node(runtime, "instance_backup", backup, progress)
+    except errors.StorageError as error:
+        raise runtime.explain(error)
 
 
 async def load_shards(runtime: Runtime, backup: Path, progress: Progress | None) -> None:

@@ -59,3 +59,14 @@ class StorageBackend(abc.ABC):
 
     def close(self) -> None:
         """Release the resources of the backend. The node calls this method when it closes or fails to start."""
+
+    def mark_copy(self) -> None:
+        """Mark the rows as an outdated copy. Call this method after other tools have restored the backend's data.
+
+        A node that starts with the backend then counts toward quorums only after it has caught up with its cluster.
+        No node may be using the backend during the call. The backend stays open.
+
+        :raises NotJoinedError: The backend is empty, or was copied before its node had joined the cluster.
+        """
+        from ._storage_adapter import mark_copy  # That module imports this one.
+        mark_copy(self)

@@ -87,15 +87,19 @@ def _read_changes(batch: Any) -> dict[tuple[str, bytes], Row | None]:
     return changes
 
 
+def check_methods(backend: StorageBackend) -> None:
+    if not isinstance(backend, StorageBackend):
+        raise TypeError(f"a storage backend must be an instance of datacake.StorageBackend, not {backend!r}")
+    for name in (*StorageBackend.__abstractmethods__, "close"):
+        if inspect.iscoroutinefunction(method := getattr(backend, name)) or inspect.isasyncgenfunction(method):
+            raise TypeError(f"{type(backend).__name__}.{name} must not be async")
+
+
 class Adapter:
     """A cake_storage_t, which is valid as long as this object. `on_failure` receives the exceptions of the backend."""
 
     def __init__(self, backend: StorageBackend, on_failure: Callable[[BaseException], None]) -> None:
-        if not isinstance(backend, StorageBackend):
-            raise TypeError(f"a storage backend must be an instance of datacake.StorageBackend, not {backend!r}")
-        for name in (*StorageBackend.__abstractmethods__, "close"):
-            if inspect.iscoroutinefunction(method := getattr(backend, name)) or inspect.isasyncgenfunction(method):
-                raise TypeError(f"{type(backend).__name__}.{name} must not be async")
+        check_methods(backend)
         self._backend, self._on_failure = backend, on_failure
         self._handle = ffi.new_handle(self)
         self._struct = ffi.new("python_storage_t *", {"storage": {"ops": _OPERATIONS}, "adapter": self._handle})
@@ -244,6 +248,15 @@ class Adapter:
             if start == first:
                 return
             limit = min(2 * limit, _PAGE_ROWS_MAX)
+
+
+def mark_copy(backend: StorageBackend) -> None:
+    adapter = Adapter(backend, lambda error: None)
+    if err := lib.cake_storage_mark_copy(adapter.storage):
+        error = _c.error(err, about="cannot mark the copy")
+        if isinstance(error, errors.NotJoinedError):
+            error.args = ("the backend has no data of a node that had joined a cluster; start with an empty backend",)
+        raise adapter.explain(error)
 
 
 def _callback(name: str, error: int | None = lib.CAKE_EIO) -> Any:

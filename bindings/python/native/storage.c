@@ -1,4 +1,5 @@
 /* storage.c implements storage.h. generate.py compiles it after glue.c, in the same translation unit. */
+#include <datacake/backup.h>
 #include <datacake/storage.h>
 
 #include "storage.h"

@@ -63,7 +63,7 @@ class Conformance(unittest.TestCase):
 
         report = datacake.check_backend(Unsynced, rows=1500)
         self.assertRegex(report, "ok +killed while writing")
-        self.assertIn(" 0 failed", report)
+        self.assertRegex(report, "cannot test that write syncs its data to disk.*\n.* 0 failed")
 
     def test_a_backend_that_loses_its_rows_must_say_so(self):
         self.assertIn("skipped", datacake.check_backend(DictBackend, persistent=False, only="after reopening"))
@@ -81,6 +81,51 @@ class Conformance(unittest.TestCase):
 
             with self.subTest(words), self.assertRaisesRegex(datacake.ConformanceError, f"(?s)scans: order.*{words}"):
                 datacake.check_backend(Wrong, persistent=False, only="scans: order")
+
+    def assert_explains(self, backend, case, words, persistent=False):
+        with self.assertRaisesRegex(datacake.ConformanceError, f"FAILED .*\n +{words}") as caught:
+            datacake.check_backend(backend, persistent=persistent, only=case)
+        self.assertNotRegex(str(caught.exception), r"\.c:|==|CAKE_")
+
+    def test_a_failed_case_shows_the_call_and_both_results(self):
+        class HidesTombstones(DictBackend):
+            def fetch(self, keyspace, id):
+                return row if (row := super().fetch(keyspace, id)) and row.value is not None else None
+
+        class SkipsStart(DictBackend):
+            def scan(self, keyspace, start, limit):
+                return super().scan(keyspace, start + b"\0", limit)
+
+        class NeverErases(DictBackend):
+            def write(self, rows, erased):
+                super().write(rows, [])
+
+        class Unlisted(DictBackend):
+            def keyspaces(self):
+                return super().keyspaces() - {"two"}
+
+        class Refuses(DictBackend):
+            def write(self, rows, erased):
+                raise ValueError("no luck")
+
+        self.assert_explains(HidesTombstones, "w", r"fetch\('k', b'a.*'\) returned None, but the suite expected "
+                                                   r"Row\(key=b'a', value=None\)")
+        self.assert_explains(SkipsStart, "are updated", r"scan\('k', b'key', 1\) returned \[\], but .*value=b'first'")
+        self.assert_explains(NeverErases, "erased", r"scan\('k', b'live', 1\) returned Row.* as row 1, .*no further row")
+        self.assert_explains(Unlisted, "listed", r"keyspaces\(\) returned .*expected the result to include 'two'")
+        self.assert_explains(Refuses, "are updated", r"write\(.*value=b'first'.*\) raised ValueError: no luck")
+        self.assert_explains(DictBackend, "after reopening", "after the backend was closed and opened again", True)
+
+    def test_a_write_that_a_killed_process_has_lost_is_explained(self):
+        class CommitsAtClose(SqliteBackend):
+            def write(self, rows, erased):
+                self.db.executemany("INSERT OR REPLACE INTO rows VALUES (?, ?, ?, ?, ?)", map(dataclasses.astuple, rows))
+
+            def close(self):
+                self.db.commit()
+                super().close()
+
+        self.assert_explains(CommitsAtClose, "killed", r"after a process was killed .*scan\('', b'last', 16\)", True)
 
     def test_bad_arguments_and_interrupts(self):
         def interrupt(directory):
@@ -116,7 +161,6 @@ class InNodes(unittest.TestCase):
         words.counter("n").add(2)
         words.map("m")["f"] = "v"
         first.register("ids", "next").add()
-        self.assertRaisesRegex(datacake.InvalidError, "custom storage", first.backup, self.directory / "backup")
         first.close()
 
         self.assertRaisesRegex(datacake.ConflictError, "backend custom", Node, 1, data=self.directory / "data")
@@ -126,6 +170,38 @@ class InNodes(unittest.TestCase):
             words = node.keyspace("words", TEXT)
             self.assertEqual((words, words.counter("n").get(), words.map("m")),
                              ({"a": "", "b": "1", f"{99:040}": "x"}, 2, {"f": "v"}))
+
+    def test_a_backup_restores_into_a_custom_backend_and_into_sqlite(self):
+        backend, backup = DictBackend(), self.directory / "backup"
+        node = self.start(backend, data=self.directory / "data")
+        node.create_keyspace("orders", shards=2, replicas=1)
+        node.keyspace("orders")["o"] = node.keyspace("words")["w"] = b"1"
+        node.register("ids", "next").add()
+        self.assertEqual(node.backup(backup).storage, "sqlite")
+        with mock.patch.object(backend, "keyspaces", side_effect=KeyError("no list")):
+            self.assertRaisesRegex(datacake.StorageError, "no list", node.backup, self.directory / "failed")
+        node.close()
+        for name, storage in ("custom", DictBackend()), ("sqlite", "sqlite"):
+            datacake.restore(backup, data := self.directory / name)
+            if name == "custom":
+                self.assertRaisesRegex(datacake.ConflictError, "empty backend", Node, 1, data=data, storage=backend)
+            node = self.start(storage, data=data)
+            node.restore_shards(backup)
+            self.assertEqual((node.keyspace("orders")["o"], node.keyspace("words")["w"]), (b"1", b"1"))
+            self.assertEqual(node.register("ids", "next").add(), 2)
+
+    def test_a_marked_copy_waits_for_its_cluster(self):
+        backends = [DictBackend(), DictBackend()]
+        self.assertRaisesRegex(datacake.NotJoinedError, "empty backend", backends[0].mark_copy)
+        first = self.start(backends[0])
+        with self.start(backends[1], 2, seeds=[first.address]) as second:
+            second.wait_ready(1)
+            copy = dict(backends[1].rows)
+            first.keyspace("words").put("a", b"1", level=Level.ALL)
+        backends[1].rows = copy
+        backends[1].mark_copy()
+        self.assertEqual([row.value for row in copy.values() if row.key == b"joined"], [b"\2"])
+        self.assertEqual(self.start(backends[1], 2, seeds=[first.address]).keyspace("words", level=Level.NONE)["a"], b"1")
 
     def test_a_sharded_keyspace_works_and_a_stalled_backend_does_not_block_the_node(self):
         backend = DictBackend()
