@@ -246,7 +246,8 @@ class Node:
         return Client(self._aio.client(service, codec, timeout=timeout))
 
     def create_keyspace(self, name: str, *, shards: int = 64, replicas: int | Mapping[str, int] = 3,
-                        timeout: Duration | None = 300, progress: Progress | None = None) -> None:
+                        if_missing: bool = False, timeout: Duration | None = 300,
+                        progress: Progress | None = None) -> None:
         """Create a sharded keyspace, of which each node stores only a part. Other keyspaces need no creation.
 
         The call succeeds if the keyspace already exists with the same numbers. The shards cannot change later.
@@ -254,13 +255,16 @@ class Node:
         :param shards: The number of shards, from 1 to 1,024.
         :param replicas: The number of nodes that store each shard, from 1 to 7, or such a number for each data center,
             as in ``{"east": 3, "west": 3}``.
+        :param if_missing: Accept an existing keyspace with any numbers, and wait for the nodes that a new keyspace
+            requires. Set this argument in a call that every node repeats at every start.
         :param timeout: The maximum time to wait, or ``None`` for no limit.
         :param progress: A function that is called with a description of each step, and then of the outcome.
         :raises ConflictError: The keyspace has documents, or exists with other numbers.
         :raises NotEnoughNodesError: A node is down, or the cluster has fewer nodes than ``replicas``.
         :raises VersionError: A node is too old for sharded keyspaces.
         """
-        block(self._aio.create_keyspace(name, shards=shards, replicas=replicas, timeout=timeout, progress=progress))
+        block(self._aio.create_keyspace(name, shards=shards, replicas=replicas, if_missing=if_missing, timeout=timeout,
+                                        progress=progress))
 
     def alter_keyspace(self, name: str, *, replicas: int | Mapping[str, int], confirm: bool = False,
                        timeout: Duration | None = 300, progress: Progress | None = None) -> None:
@@ -559,7 +563,7 @@ class Node:
 
         :param directory: The directory for the backup, which must be empty or not exist. Its parent must exist.
         :param progress: A function that is called with a description of each step.
-        :raises InvalidError: This node has no data directory, or has a custom storage backend.
+        :raises InvalidError: This node has no data directory.
         :raises ConflictError: The directory is not empty, or a group is split.
         :raises NotEnoughNodesError: The registers or a group lack a majority, or no live node runs the consistent Redis
             databases of the cluster.

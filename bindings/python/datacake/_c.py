@@ -126,12 +126,12 @@ def seconds(duration: Duration) -> float:
     return float(duration)
 
 
-def milliseconds(duration: Duration | None) -> int:
+def milliseconds(duration: Duration | None, name: str = "a duration") -> int:
     """Convert a duration for C. Only None becomes 0, because C reads 0 as "no limit" or "the default"."""
     if duration is None:
         return 0
     if not 0 < seconds(duration) <= 100 * 365.25 * 86400:
-        raise errors.InvalidError(f"a duration must be greater than 0 and at most 100 years, not {duration}")
+        raise errors.InvalidError(f"{name} must be greater than 0 and at most 100 years, not {duration}")
     return math.ceil(seconds(duration) * 1000)
 
 

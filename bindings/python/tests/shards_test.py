@@ -3,6 +3,7 @@ import contextlib
 import pathlib
 import tempfile
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 
 import datacake
 from datacake import Node
@@ -41,6 +42,18 @@ class ShardsTest(unittest.TestCase):
             for read in lambda: orders.get("a"), lambda: orders.map("a").get("field"), lambda: list(orders):
                 self.assertRaisesRegex(datacake.Error, "shard 2 of keyspace orders", read)
             self.assertEqual(orders["b"], b"2")
+
+    def test_every_start_may_create_the_keyspace(self):
+        with contextlib.ExitStack() as stack, ThreadPoolExecutor() as pool:
+            nodes, creations = [], []
+            for id in 1, 2, 3:
+                nodes.append(node := stack.enter_context(Node(id, seeds=[first.address for first in nodes[:1]])))
+                creations.append(pool.submit(node.create_keyspace, "orders", shards=2, if_missing=True, timeout=PATIENCE))
+            self.assertEqual([creation.result() for creation in creations], [None] * 3)
+            node.alter_keyspace("orders", replicas=2, confirm=True)
+            self.assertRaises(datacake.ConflictError, node.create_keyspace, "orders", shards=2)
+            node.create_keyspace("orders", shards=2, if_missing=True)
+            self.assertEqual(node.shards().keyspaces["orders"].replicas, 2)
 
     def test_a_keyspace_is_copied_changed_and_deleted(self):
         with Node(1, data_center="east") as first, Node(2, seeds=[first.address], data_center="west") as second:

@@ -9,6 +9,7 @@ from typing import Any, Literal, Self, overload
 from .. import _c, _server, errors
 from .._backup import Backup, back_up, load_shards, path_of
 from .._c import ffi, lib
+from .._config import name_arguments, node_config
 from .._health import SIGNALS, Health, Signal, read_health
 from .._keyspaces import c_name, checked_shards, copy_keyspace, operate_with_counts
 from .._machine import KINDS_MAX, MachineHost, StateMachine
@@ -108,9 +109,9 @@ class Node:
         self._http_address: str | None = None
         self.id, self.address = id, advertise or listen
         self.redis_address = redis
-        self._listen, self._storage, self._timeout_ms = listen, storage, _c.milliseconds(timeout)
+        self._listen, self._storage, self._timeout_ms = listen, storage, _c.milliseconds(timeout, "timeout")
         self._data = ffi.NULL if data is None else path_of(data)
-        self._replace_after_ms = _c.milliseconds(replace_after)
+        self._replace_after_ms = _c.milliseconds(replace_after, "replace_after")
         self._runtime = Runtime(id)
         if isinstance(storage, StorageBackend):
             self._runtime.backend = Adapter(storage, self._runtime.log_backend_failure)
@@ -118,7 +119,7 @@ class Node:
         self._extensions, self._initial_extensions = Extensions(self._runtime), list(extensions)
         self._machines = None if machines is None else MachineHost(self._runtime, id, machines)
         self._groups, self._snapshot_after_bytes = ffi.NULL, snapshot_after_bytes or 0
-        self._config = _config(id, self._runtime.log, [
+        self._config = node_config(id, self._runtime.log, [
             ("listen_addr", listen), ("cluster_id", cluster), ("data_center", data_center),
             *([] if advertise is None else [("public_addr", advertise)]),
             *(("seed", seed) for seed in seeds), *(("cluster_key", key) for key in keys),
@@ -288,7 +289,8 @@ class Node:
         return Client(self._runtime, self.select, service, codec, timeout)
 
     async def create_keyspace(self, name: str, *, shards: int = 64, replicas: int | Mapping[str, int] = 3,
-                              timeout: Duration | None = 300, progress: Progress | None = None) -> None:
+                              if_missing: bool = False, timeout: Duration | None = 300,
+                              progress: Progress | None = None) -> None:
         """Create a sharded keyspace, of which each node stores only a part. Other keyspaces need no creation.
 
         The call succeeds if the keyspace already exists with the same numbers. The shards cannot change later.
@@ -296,6 +298,8 @@ class Node:
         :param shards: The number of shards, from 1 to 1,024.
         :param replicas: The number of nodes that store each shard, from 1 to 7, or such a number for each data center,
             as in ``{"east": 3, "west": 3}``.
+        :param if_missing: Accept an existing keyspace with any numbers, and wait for the nodes that a new keyspace
+            requires. Set this argument in a call that every node repeats at every start.
         :param timeout: The maximum time to wait, or ``None`` for no limit.
         :param progress: A function that is called with a description of each step, and then of the outcome.
         :raises ConflictError: The keyspace has documents, or exists with other numbers.
@@ -303,7 +307,8 @@ class Node:
         :raises VersionError: A node is too old for sharded keyspaces.
         """
         await operate_with_counts(self._runtime, name, replicas, timeout, progress,
-                                  action=lib.CAKE_CLUSTER_CREATE_KEYSPACE, shards=checked_shards(shards))
+                                  action=lib.CAKE_CLUSTER_CREATE_KEYSPACE, shards=checked_shards(shards),
+                                  if_missing=_c.flag("if_missing", if_missing))
 
     async def alter_keyspace(self, name: str, *, replicas: int | Mapping[str, int], confirm: bool = False,
                              timeout: Duration | None = 300, progress: Progress | None = None) -> None:
@@ -642,7 +647,7 @@ class Node:
 
         :param directory: The directory for the backup, which must be empty or not exist. Its parent must exist.
         :param progress: A function that is called with a description of each step.
-        :raises InvalidError: This node has no data directory, or has a custom storage backend.
+        :raises InvalidError: This node has no data directory.
         :raises ConflictError: The directory is not empty, or a group is split.
         :raises NotEnoughNodesError: The registers or a group lack a majority, or no live node runs the consistent Redis
             databases of the cluster.
@@ -717,7 +722,8 @@ class Node:
         err = lib.node_open(runtime.gate, options, runtime.instance, parts, outcome)
         lib.endpoint_options_free(http)
         if err:
-            error = runtime.explain(_c.error(err, _c.text(outcome.message), f"node {self.id} at {self._listen}"))
+            message = name_arguments(_c.text(outcome.message))
+            error = runtime.explain(_c.error(err, message, f"node {self.id} at {self._listen}"))
             if runtime.backend is not None:  # The start may have failed before the instance took the backend.
                 runtime.backend.run(Adapter.close)
             raise error
@@ -772,15 +778,3 @@ def _tls_settings(tls: TLS) -> list[tuple[str, Any]]:
     if not isinstance(tls, TLS):
         raise TypeError(f"tls must be a datacake.TLS, not {type(tls).__name__}")
     return [(name, value) for name, value in vars(tls).items() if (name, value) != ("peer_name", None)]
-
-
-def _config(id: int, log: Any, settings: list[tuple[str, Any]]) -> Any:
-    config = ffi.gc(_c.allocated(lib.cake_node_config_new()), lib.cake_node_config_free)
-    _c.check(lib.cake_node_config_set_number(config, b"node_id", id))
-    _c.check(lib.cake_node_config_set_log(config, log))
-    for name, value in settings:
-        if not isinstance(value, (str, bytes, os.PathLike)):  # to pass over None would leave the node unprotected
-            raise TypeError(f"{name} must be str or bytes, not {type(value).__name__}")
-        data = os.fsencode(value)
-        _c.check(lib.cake_node_config_set_bytes(config, name.encode(), data, len(data)), about=name)
-    return config
