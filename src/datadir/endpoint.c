@@ -36,8 +36,11 @@ cake__node_setup_t cake__instance_describe(const cake__instance_t *instance)
 int cake__instance_stage_backup(const cake__instance_t *instance, cake_instance_job_t *job,
                                 cake_cluster_outcome_t *outcome)
 {
-    cake__instance_t view = {
-        .parts = instance->parts, .has_directory = true, .directory = instance->directory, .log = instance->log};
+    cake__instance_t view = {.parts = instance->parts,
+                             .custom_store = instance->custom_store,
+                             .has_directory = true,
+                             .directory = instance->directory,
+                             .log = instance->log};
     char *dir = view.directory.path;
     uint32_t dbs = 0;
     if (snprintf(dir, sizeof view.directory.path, "%s" CAKE__DATADIR_PARTS_SUFFIX, job->backup) >=

@@ -166,9 +166,6 @@ static int on_node(void *arg)
     cake_node_t *node = server->start.parts.node;
     security_wipe(&server->security);
     int err = cake_node_publish(node, CAKE__SETTINGS_SERVER, &(uint8_t){redis_is_enabled(&server->redis)}, 1);
-    /* Opening the data can take minutes. Until then, the inventory of the groups must not pass over this node. */
-    if (err == 0 && (server->redis.consistent_dbs != 0 || server->redis.keeps_groups))
-        err = cake_node_publish(node, CAKE_GROUPS_PUBLISHED, "", 1);
     return err == 0 && server->front->has_password ? cake_node_publish(node, HAS_PASSWORD_PUBLISHED, "", 1) : err;
 }
 
