@@ -11,8 +11,9 @@ registers, locks and consistent Redis databases::
         users = node.keyspace("users", json)
         users["ada"] = {"born": 1815}
 
-A program can also add its own RPC methods (:class:`Service`), components that start and stop with the node
-(:class:`Extension`) and replicated state machines (:class:`StateMachine`).
+A program can also add indexes that follow the shards of a keyspace (:class:`ShardService`), its own RPC methods
+(:class:`Service`), components that start and stop with the node (:class:`Extension`) and replicated state machines
+(:class:`StateMachine`).
 
 Keys and names are ``str``. Durations are numbers of seconds or ``datetime.timedelta`` objects. Values are converted by
 a :class:`Codec`: ``datacake.BYTES`` (the default) accepts ``bytes``, and ``datacake.TEXT`` accepts ``str``.
@@ -34,6 +35,7 @@ from ._server import Call, current_call
 from ._service import Service
 from ._settings import Setting
 from ._shard_events import ShardEvent, ShardRoute
+from ._shard_service import ShardService, ShardState
 from ._sharding import DatabaseShard, DatabaseShards, Rejection, ShardCheck, ShardCost
 from ._shards import Shard, ShardedKeyspace, ShardHost, Shards
 from ._storage import Row, StorageBackend
@@ -51,8 +53,10 @@ from .errors import (
     ConfirmationRequiredError,
     ConflictError,
     ConformanceError,
+    CorruptStateError,
     DisconnectedError,
     Error,
+    IncompleteError,
     InvalidError,
     LevelNotReachedError,
     LockLostError,
@@ -88,6 +92,7 @@ __all__ = [
     "ConfirmationRequiredError",
     "ConflictError",
     "ConformanceError",
+    "CorruptStateError",
     "Counter",
     "Database",
     "DatabaseShard",
@@ -100,6 +105,7 @@ __all__ = [
     "Finding",
     "Group",
     "Health",
+    "IncompleteError",
     "InvalidError",
     "Keyspace",
     "Level",
@@ -134,6 +140,8 @@ __all__ = [
     "ShardEvent",
     "ShardHost",
     "ShardRoute",
+    "ShardService",
+    "ShardState",
     "ShardWatch",
     "ShardedKeyspace",
     "Shards",

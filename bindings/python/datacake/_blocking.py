@@ -14,6 +14,7 @@ from ._progress import Progress
 from ._registers import Lock, Register
 from ._service import Service
 from ._settings import Setting
+from ._shard_service import ShardService
 from ._sharding import DatabaseShards, ShardCheck
 from ._shards import Shards
 from ._storage import StorageBackend
@@ -82,6 +83,7 @@ class Node:
     :param http: The ``HOST:PORT`` of the operator's endpoint, which serves the HTTP API, the metrics and the web UI.
         Port 0 selects a free port. Default: no endpoint.
     :param http_token_file: The file with the tokens of the endpoint. An address outside the loopback requires it.
+    :param services: The shard services of this node. Their states are in ``data``, or in a temporary directory.
     :raises InvalidError: A setting is invalid.
     :raises ConflictError: The address is in use, or the data directory belongs to another node.
     :raises BusyError: Another running node is using the data directory.
@@ -98,13 +100,14 @@ class Node:
                  machines: Iterable[type[StateMachine]] | None = None, snapshot_after_bytes: int | None = None,
                  bootstrap_expect: int | None = None, replace_after: Duration = 300,
                  sharded: Iterable[int] = (), capacity_bytes: int | None = None, shrink: bool = True,
-                 checksums: bool = True, http: str | None = None, http_token_file: Path | None = None) -> None:
+                 checksums: bool = True, http: str | None = None, http_token_file: Path | None = None,
+                 services: Iterable[ShardService] = ()) -> None:
         self._aio = aio.Node(id, listen, seeds=seeds, data=data, storage=storage, advertise=advertise, cluster=cluster,
                              data_center=data_center, keys=keys, tls=tls, timeout=timeout, redis=redis,
                              machines=machines, snapshot_after_bytes=snapshot_after_bytes,
                              bootstrap_expect=bootstrap_expect, replace_after=replace_after, sharded=sharded,
                              capacity_bytes=capacity_bytes, shrink=shrink, checksums=checksums, http=http,
-                             http_token_file=http_token_file)
+                             http_token_file=http_token_file, services=services)
         block(self._aio.start())
         self.id, self.address, self.redis_address = id, self._aio.address, self._aio.redis_address
         try:

@@ -10,9 +10,9 @@ from typing import Any, NamedTuple, Protocol
 
 from . import _c, errors
 from ._c import ffi, lib
+from ._callbacks import CallbackHost, code_of, own_kind
 from ._runtime import Runtime
 from ._values import BYTES, Codec
-from ._waiting import start_thread
 
 KINDS_MAX = 63  # The C library accepts one more, which the consistent Redis databases may need.
 _MESSAGE_MAX = 1000
@@ -145,13 +145,6 @@ def _encode_error(tag: bytes, message: str) -> bytes:
     return tag + message[:_MESSAGE_MAX].encode(errors="backslashreplace")
 
 
-def _outcome_of(error: BaseException) -> int:
-    """Recognize the exceptions that depend on this computer, which the other replicas probably do not raise."""
-    if isinstance(error, MemoryError):
-        return int(lib.MACHINE_NO_MEMORY)
-    return int(lib.MACHINE_IO_ERROR if isinstance(error, OSError) and error.errno else lib.MACHINE_FAILED)
-
-
 class _Replica:
     """One object of a state machine. The C library runs the callbacks of a replica one at a time."""
 
@@ -160,7 +153,7 @@ class _Replica:
         self._state: StateMachine
 
     def run(self, call: Any) -> bytes:
-        """Run a machine_call_t and return its output. An exception fails the callback."""
+        """Run a callback_t and return its output. An exception fails the callback."""
         data = _c.copied(call.input)
         if call.op == lib.MACHINE_APPLY:
             return self._respond("apply", data, LogEntry(call.index, call.time_ms / 1000, call.version))
@@ -194,7 +187,7 @@ class _Replica:
         except errors.RejectedError as error:
             return _encode_error(_REJECTED, str(error))
         except BaseException as error:
-            if method == "apply" and not (isinstance(error, Exception) and _outcome_of(error) == lib.MACHINE_FAILED):
+            if method == "apply" and not (isinstance(error, Exception) and code_of(error, 0) == 0):
                 raise
             self.log_exception()
             cause = "".join(traceback.format_exception_only(type(error), error)).strip()
@@ -205,61 +198,43 @@ class MachineThread(threading.Thread):
     """A thread that runs the methods of state machines."""
 
 
-class MachineHost:
-    """The state machines of one node.
-
-    One thread always waits for the next callback, so a callback that blocks delays only its own group. The worker limit
-    of the C library bounds the number of threads.
-    """
+class MachineHost(CallbackHost):
+    """The state machines of one node."""
 
     def __init__(self, runtime: Runtime, node_id: int, machines: Iterable[type[StateMachine]]) -> None:
         if isinstance(machines, type):
             raise TypeError("machines must be a list, even if it has only one class")
-        self._runtime, self._node_id, self._kinds = runtime, node_id, [kind_of(machine) for machine in machines]
+        super().__init__(runtime, MachineThread, f"datacake-{node_id}-machine")
+        self._node_id, self._kinds = node_id, [kind_of(machine) for machine in machines]
         names = [kind.name for kind in self._kinds]
         if len(set(names)) < len(names) or len(names) > KINDS_MAX:
             raise errors.InvalidError(f"a node accepts up to {KINDS_MAX} state machines with different kinds: {names}")
         self._names = [ffi.new("char[]", _c.name(name)) for name in names]
-        self._host = ffi.gc(_c.allocated(lib.machine_host_new(runtime.gate, len(names))), lib.machine_host_free)
-        self._replicas: dict[int, _Replica] = {}
+        self._definitions = [own_kind(lib.machine_kind_new(self._host, i, self._names[i], kind.version,
+                                                           kind.oldest_version)) for i, kind in enumerate(self._kinds)]
+        self._replicas: dict[tuple[int, int], _Replica] = {}
 
     def start(self) -> list[Any]:
         """Start serving callbacks until the node has stopped. Return the cake_machine_t of each kind."""
         if self._kinds:
-            self._runtime.routes[self._runtime.new_route()] = self._on_node_stopped
-            if not self._runtime.is_open:  # The node may have stopped before the route existed.
-                _c.check(lib.CAKE_ECLOSED)
-            self._start_thread()
-        return [lib.machine_host_add(self._host, name, kind.version, kind.oldest_version)
-                for name, kind in zip(self._names, self._kinds, strict=True)]
-
-    def _on_node_stopped(self, _: object) -> None:
-        lib.machine_host_close(self._host)
-
-    def _start_thread(self) -> None:
-        start_thread(MachineThread(target=self._serve, name=f"datacake-{self._node_id}-machine", daemon=True))
-
-    def _serve(self) -> None:
-        call, outcome, output = ffi.NULL, lib.MACHINE_OK, b""
-        while call := lib.machine_host_next(self._host, call, outcome, output, len(output)):
-            try:
-                outcome, output = lib.MACHINE_OK, self._run(call)
-            except BaseException as error:  # noqa: BLE001  The C library waits for an outcome.
-                outcome, output = _outcome_of(error), b""
-                if replica := self._replicas.get(call.replica):
-                    replica.log_exception()
-                if call.op == lib.MACHINE_CREATE:
-                    self._replicas.pop(call.replica, None)
-        self._replicas.clear()
+            self._serve_until_stopped()
+        return self._definitions
 
     def _run(self, call: Any) -> bytes:
-        if call.needs_thread:
-            with contextlib.suppress(RuntimeError):  # Without another thread, callbacks wait for each other.
-                self._start_thread()
         if call.op == lib.MACHINE_DESTROY:
-            self._replicas.pop(call.replica, None)
+            self._replicas.pop((call.kind, call.state), None)
             return b""
         if call.op == lib.MACHINE_CREATE:
             label = f"node {self._node_id}: group {_c.decode(_c.copied(call.input))!r}"
-            self._replicas[call.replica] = _Replica(self._kinds[call.kind], label)
-        return self._replicas[call.replica].run(call)
+            self._replicas[call.kind, call.state] = _Replica(self._kinds[call.kind], label)
+        return self._replicas[call.kind, call.state].run(call)
+
+    def _fail(self, call: Any, error: BaseException) -> tuple[int, bytes]:
+        if replica := self._replicas.get((call.kind, call.state)):
+            replica.log_exception()
+        if call.op == lib.MACHINE_CREATE:
+            self._replicas.pop((call.kind, call.state), None)
+        return code_of(error, lib.CAKE_EINVAL), b""
+
+    def _release_states(self) -> None:
+        self._replicas.clear()

@@ -5,7 +5,8 @@ from typing import Any
 
 from . import _c, aio
 from ._shard_events import ShardRoute
-from ._values import Duration, Entry, Level
+from ._shard_service import JSON
+from ._values import Codec, Duration, Entry, Level
 from ._waiting import block, block_each
 from ._watch import ShardWatch, Watch
 from .aio._store import Batch, Collection
@@ -419,6 +420,23 @@ class Keyspace[V](_Mapping[V]):
     def shard_map(self) -> list[ShardRoute]:
         """Return the nodes of each shard, indexed by the number of the shard. The call sends no message."""
         return self._aio.shard_map()
+
+    def call(self, service: str, request: Any, *, key: str | None = None, codec: Codec[Any] = JSON,
+             level: Level = Level.QUORUM, max_age: Duration = 0, timeout: Duration = 10) -> dict[int, Any]:
+        """Send a request to a :class:`~datacake.ShardService` of this keyspace, and return the answer of each shard.
+
+        This node need not run the service.
+
+        :param key: The request goes only to the shard of this key. Default: the request goes to every shard.
+        :param codec: The codec of the request and the answers.
+        :param level: Each answer includes the writes that a read at this consistency level would show.
+        :param max_age: An answer may lack the writes of this much time before the call.
+        :param timeout: The time limit of the call.
+        :raises IncompleteError: Some shards have not answered.
+        :raises InvalidError: The method ``query`` has raised a ``ValueError``.
+        """
+        return block(self._aio.call(service, request, key=key, codec=codec, level=level, max_age=max_age,
+                                    timeout=timeout))
 
     def counter(self, key: str) -> Counter:
         """Return the :class:`Counter` with this key. The counter does not have to exist."""

@@ -2,6 +2,8 @@
 
 The class of an exception tells you whether a failed write may have been applied, and so whether it is safe to retry.
 """
+from collections.abc import Mapping
+from typing import Any
 
 
 class Error(Exception):
@@ -58,6 +60,25 @@ class NotJoinedError(UnavailableError):
 
 class BusyError(UnavailableError):
     """Too many operations are in progress, or another node is using the data directory."""
+
+
+class IncompleteError(UnavailableError):
+    """Some shards have not answered a call of a shard service.
+
+    The attribute ``answers`` maps the other shards to their answers, and ``missing`` maps each missing shard to the
+    cause. Both are empty if the node does not know the shards of the keyspace yet.
+    """
+
+    code = "CAKE_EUNAVAILABLE"
+
+    def __init__(self, message: str, answers: Mapping[int, Any] | None = None,
+                 missing: Mapping[int, str] | None = None) -> None:
+        super().__init__(message)
+        self.answers, self.missing = dict(answers or {}), dict(missing or {})
+
+
+class CorruptStateError(Error):
+    """A method of a :class:`~datacake.ShardState` raises this exception to make the node rebuild the state."""
 
 
 class UncertainError(Error):

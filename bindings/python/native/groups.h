@@ -1,39 +1,11 @@
-/* groups.h connects Raft groups to Python. cffi reads this file too, so it has no directives.
- *
- * A worker thread of the C library never enters Python. It queues each callback of a state machine at the node's host,
- * and waits until a Python thread has run the callback. A closing node can therefore abandon a callback that hangs. */
+/* groups.h connects Raft groups to Python. cffi reads this file too, so it has no directives. */
 
-typedef struct machine_host machine_host_t;
+enum { MACHINE_CREATE, MACHINE_DESTROY, MACHINE_APPLY, MACHINE_QUERY, MACHINE_SAVE, MACHINE_LOAD };
 
-typedef enum { MACHINE_CREATE, MACHINE_DESTROY, MACHINE_APPLY, MACHINE_QUERY, MACHINE_SAVE, MACHINE_LOAD } machine_op_t;
-
-/* These are the outcomes of a callback. The library retries after MACHINE_NO_MEMORY and MACHINE_IO_ERROR. */
-typedef enum { MACHINE_OK, MACHINE_NO_MEMORY, MACHINE_IO_ERROR, MACHINE_FAILED } machine_outcome_t;
-
-/* This struct describes one callback. It stays valid until Python passes it back to machine_host_next. */
-typedef struct {
-    machine_op_t op;
-    unsigned kind;    /* This is the position of the kind in the order of the calls to machine_host_add. */
-    uint64_t replica; /* This number identifies the state among those of the host. */
-    uint64_t index, time_ms, version; /* These members are those of cake_entry_t. */
-    cake_slice_t input;               /* This is the name of the group, a command, a query or a snapshot. */
-    bool needs_thread; /* This member is true if no other Python thread is waiting for the next callback. */
-} machine_call_t;
-
-/* Returns a host for kind_count kinds, or NULL. gate is the node's gate, and must outlive the host. */
-machine_host_t *machine_host_new(gate_t *gate, unsigned kind_count);
-void machine_host_free(machine_host_t *host);
-
-/* Returns the definition of the next kind. name must stay valid until the groups are open. */
-const cake_machine_t *machine_host_add(machine_host_t *host, const char *name, uint64_t version,
-                                       uint64_t oldest_version);
-
-/* Completes the call `done`, which may be NULL, and waits for the next call. Returns NULL once the host is closed. */
-machine_call_t *machine_host_next(machine_host_t *host, machine_call_t *done, machine_outcome_t outcome,
-                                  const char *output, size_t len);
-
-/* Releases the Python threads. The node must have stopped. */
-void machine_host_close(machine_host_t *host);
+/* Returns the definition of a kind, or NULL. Release it with callback_kind_free once the node has stopped. The input of
+ * a callback is the name of the group, a command, a query or a snapshot. name must stay valid until the groups are open. */
+cake_machine_t *machine_kind_new(callback_host_t *host, unsigned number, const char *name, uint64_t version,
+                                 uint64_t oldest_version);
 
 /* This cake_group_fn posts a letter whose document holds the result. */
 void on_group_result(int err, cake_slice_t result, void *letter);

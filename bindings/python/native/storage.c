@@ -16,9 +16,3 @@ unsigned python_storage_lane_of(cake_storage_t *storage, cake_slice_t keyspace)
     (void)keyspace;
     return 0;
 }
-
-int python_storage_open(cake_storage_t **storage, void *arg)
-{
-    *storage = arg;
-    return 0;
-}

@@ -9,6 +9,3 @@ typedef struct {
 /* A Python backend has one lane. */
 unsigned python_storage_lanes(cake_storage_t *storage);
 unsigned python_storage_lane_of(cake_storage_t *storage, cake_slice_t keyspace);
-
-/* This open_store callback of an instance returns its argument, which is a python_storage_t. */
-int python_storage_open(cake_storage_t **storage, void *arg);

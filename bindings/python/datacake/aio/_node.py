@@ -18,6 +18,7 @@ from .._progress import Progress
 from .._runtime import Runtime, through
 from .._service import Service
 from .._settings import Setting, change_setting, read_settings
+from .._shard_service import ServiceHost, ShardService
 from .._sharding import DatabaseShards, ShardCheck, read_database_shards, read_shard_check
 from .._shards import Shards, read_shards
 from .._storage import StorageBackend
@@ -71,6 +72,7 @@ class Node:
     :param http: The ``HOST:PORT`` of the operator's endpoint, which serves the HTTP API, the metrics and the web UI.
         Port 0 selects a free port. Default: no endpoint.
     :param http_token_file: The file with the tokens of the endpoint. An address outside the loopback requires it.
+    :param services: The shard services of this node. Their states are in ``data``, or in a temporary directory.
     :raises InvalidError: A setting is invalid.
     :raises ConflictError: The address is in use, or the data directory belongs to another node.
     :raises BusyError: Another running node is using the data directory.
@@ -87,7 +89,8 @@ class Node:
                  machines: Iterable[type[StateMachine]] | None = None, snapshot_after_bytes: int | None = None,
                  bootstrap_expect: int | None = None, replace_after: Duration = 300,
                  sharded: Iterable[int] = (), capacity_bytes: int | None = None, shrink: bool = True,
-                 checksums: bool = True, http: str | None = None, http_token_file: Path | None = None) -> None:
+                 checksums: bool = True, http: str | None = None, http_token_file: Path | None = None,
+                 services: Iterable[ShardService] = ()) -> None:
         node_id(id)
         if not isinstance(storage, StorageBackend) and storage not in ("sqlite", "lmdb"):
             raise errors.InvalidError(f"storage must be 'sqlite', 'lmdb' or a StorageBackend object, not {storage!r}")
@@ -118,6 +121,7 @@ class Node:
         self._cluster = Cluster(self._runtime, id, data_center)
         self._extensions, self._initial_extensions = Extensions(self._runtime), list(extensions)
         self._machines = None if machines is None else MachineHost(self._runtime, id, machines)
+        self._services = ServiceHost(self._runtime, id, services, None if data is None else os.fsdecode(data))
         self._groups, self._snapshot_after_bytes = ffi.NULL, snapshot_after_bytes or 0
         self._config = node_config(id, self._runtime.log, [
             ("listen_addr", listen), ("cluster_id", cluster), ("data_center", data_center),
@@ -715,9 +719,11 @@ class Node:
                            registers=registers, groups=groups if has_redis or self._machines is not None else ffi.NULL,
                            consistent_dbs=2**DATABASES - 1 if has_redis else 0, never_shrinks=not self._shrink,
                            omits_checksums=not self._checksums)
-        parts = ffi.new("cake_instance_t *")
+        parts, services = ffi.new("cake_instance_t *"), self._services.start()
+        start = ffi.new("instance_start_t *", {"services": services, "service_count": len(services)})
+        options.prepare, options.arg = lib.on_prepare, start
         if runtime.backend is not None:
-            options.open_store, options.arg = lib.python_storage_open, runtime.backend.storage
+            options.open_store, start.storage = lib.on_open_store, ffi.cast("cake_storage_t *", runtime.backend.storage)
         http = _c.allocated(lib.endpoint_options_new(options, *self._http)) if self._http else ffi.NULL
         err = lib.node_open(runtime.gate, options, runtime.instance, parts, outcome)
         lib.endpoint_options_free(http)

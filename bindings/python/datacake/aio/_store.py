@@ -10,6 +10,7 @@ from .. import _c, errors
 from .._c import Letter, ffi, lib
 from .._runtime import Runtime
 from .._shard_events import ShardRoute
+from .._shard_service import JSON, call_service
 from .._values import BYTES, Codec, Duration, Entry, Level
 from .._waiting import briefly, is_blocking
 from ._watch import ShardWatch, Watch
@@ -330,6 +331,23 @@ class Keyspace[V](Collection[V]):
                     for route in found[0].shards[0:found[0].shard_count]]
         finally:
             lib.cake_shard_map_free(found[0])
+
+    async def call(self, service: str, request: Any, *, key: str | None = None, codec: Codec[Any] = JSON,
+                   level: Level = Level.QUORUM, max_age: Duration = 0, timeout: Duration = 10) -> dict[int, Any]:
+        """Send a request to a :class:`~datacake.ShardService` of this keyspace, and return the answer of each shard.
+
+        This node need not run the service.
+
+        :param key: The request goes only to the shard of this key. Default: the request goes to every shard.
+        :param codec: The codec of the request and the answers.
+        :param level: Each answer includes the writes that a read at this consistency level would show.
+        :param max_age: An answer may lack the writes of this much time before the call.
+        :param timeout: The time limit of the call.
+        :raises IncompleteError: Some shards have not answered.
+        :raises InvalidError: The method ``query`` has raised a ``ValueError``.
+        """
+        return await call_service(self._runtime, self.name, service, request, None if key is None else self._key(key),
+                                  codec, level, max_age, timeout)
 
     def counter(self, key: str) -> Counter:
         """Return the :class:`Counter` with this key. The counter does not have to exist."""
