@@ -25,10 +25,8 @@ static const char *const sql[STATEMENTS] = {
     [LOAD] = "SELECT bytes FROM position",
     [KEYS] = "SELECT key FROM docs WHERE key > ?1 ORDER BY key LIMIT 1000",
     /* Each line has the number of matches, and the size and the key of a hit. Both numbers have ten digits. */
-    [MATCH] =
-        "WITH found AS (SELECT size, key FROM texts(?1) CROSS JOIN docs ON id = texts.rowid ORDER BY 1, 2 LIMIT 10)"
-        "SELECT printf('%010d %010d %s\n', (SELECT count(*) FROM texts(?1)), size, replace(key, '\n', ' ')) FROM "
-        "found"};
+    [MATCH] = "SELECT printf('%010d %010d %s\n', (SELECT count(*) FROM texts(?1)), size, replace(key, '\n', ' ')) "
+              "FROM (SELECT size, key FROM texts(?1) CROSS JOIN docs ON id = texts.rowid ORDER BY 1, 2 LIMIT 10)"};
 
 typedef struct {
     sqlite3 *db;
@@ -132,7 +130,10 @@ static void merge(int err, const char *message, const cake_shard_answer_t *const
     size_t len = (size_t)sprintf(text, "matches: %zu\n", matches);
     for (size_t i = 0; i < kept; i++)
         len += (size_t)sprintf(text + len, "%s\n", hits[i] + 11);
-    err != 0 ? cake_rpc_fail(call, err, message) : cake_rpc_reply(call, text, len);
+    if (err != 0)
+        cake_rpc_fail(call, err, message);
+    else
+        cake_rpc_reply(call, text, len);
 }
 
 static void handle_query(cake_rpc_call_t *call, void *store)
@@ -147,10 +148,10 @@ static int prepare(cake_instance_t *instance, void *directory)
 {
     static const cake_rpc_method_t methods[] = {{"query", handle_query, 0}};
     const cake_rpc_service_t rpc = {.name = "search", .methods = methods, .count = 1, .arg = instance->store};
-    const cake_shard_service_t service = {sizeof service,     "search",        "texts",           .open = open_index,
-                                          .apply = apply,     .query = match,  .keys = list_keys, .close = close_index,
-                                          .drop = drop_index, .arg = directory};
-    const int err = cake_shard_service_add(instance->store, &service);
+    const cake_shard_service_t search = {sizeof search,      "search",        "texts",           .open = open_index,
+                                         .apply = apply,     .query = match,  .keys = list_keys, .close = close_index,
+                                         .drop = drop_index, .arg = directory};
+    const int err = cake_shard_service_add(instance->store, &search);
     return err != 0 ? err : cake_node_add_service(instance->node, &rpc);
 }
 

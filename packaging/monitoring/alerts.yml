@@ -288,6 +288,15 @@ groups:
           summary: '{{ $labels.job }} reports {{ $labels.check }}.'
           runbook_url: file:///usr/share/doc/datacake/docs/operations/alerts.md#datacakekeyspaceneedsattention
 
+      - alert: DatacakeShardServiceFailing
+        expr: datacake_findings{check=~"service_(failed|stuck|missing)"} > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.instance }} reports {{ $labels.check }}.'
+          runbook_url: file:///usr/share/doc/datacake/docs/operations/alerts.md#datacakeshardservicefailing
+
   - name: datacake-resources
     interval: 5s
     rules:

@@ -160,6 +160,7 @@ tests:
       - {series: 'datacake_findings{job="down", check="shard_unavailable", severity="critical"}', values: 1x20}
       - {series: 'datacake_store_shards{job="full", instance="b", state="under_replicated"}', values: 8x20}
       - {series: 'datacake_findings{job="full", check="shard_node_full", severity="warning"}', values: 1x20}
+      - {series: 'datacake_findings{job="index", check="service_stuck", severity="warning"}', values: 1x20}
       - {series: 'datacake_store_shards{job="restart", instance="c", state="under_replicated"}', values: 0x10 8x9}
     promql_expr_test:
       - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
@@ -168,3 +169,4 @@ tests:
           - {labels: '{alertname="DatacakeKeyspaceUnavailable", job="down"}', value: 1}
           - {labels: '{alertname="DatacakeKeyspaceUnderReplicated", job="full"}', value: 1}
           - {labels: '{alertname="DatacakeKeyspaceNeedsAttention", job="full"}', value: 1}
+          - {labels: '{alertname="DatacakeShardServiceFailing", job="index"}', value: 1}

@@ -13,7 +13,7 @@ import shutil
 import struct
 import tempfile
 import threading
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 from . import _c, errors
@@ -54,7 +54,7 @@ class ShardState(abc.ABC):
         return None
 
     @abc.abstractmethod
-    def apply(self, changes: Sequence[Put[Any] | Delete], position: bytes) -> None:
+    def apply(self, changes: list[Put[Any] | Delete], position: bytes) -> None:
         """Apply the changes in their order. A state on disk stores the position in the same transaction.
 
         The list may be empty. A change may repeat an earlier one, and a delete may name an unknown key. Counters and
@@ -62,7 +62,7 @@ class ShardState(abc.ABC):
         """
 
     @abc.abstractmethod
-    def query(self, request: Any) -> Any:
+    def query(self, request: Any, /) -> Any:
         """Return the answer to a request, without changing the state.
 
         A ``ValueError`` fails the whole call. After any other exception, the caller asks another replica.

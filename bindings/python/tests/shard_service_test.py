@@ -95,6 +95,7 @@ class ShardServiceTest(unittest.TestCase):
     def stored(self, applied, version=0):
         with Node(1, data=self.data, services=[ShardService("s", "docs", stored_class(applied), version=version)]) as node:
             node.wait_ready(timeout=PATIENCE)
+            node.create_keyspace("docs", shards=1, replicas=1, if_missing=True)
             yield node.keyspace("docs")
 
     def test_a_call_shows_the_acknowledged_writes_of_every_shard(self):
@@ -143,7 +144,8 @@ class ShardServiceTest(unittest.TestCase):
     def test_a_stored_state_resumes_and_is_rebuilt_only_if_necessary(self):
         keys, applied = [f"key-{i:02}" for i in range(30)], []
         with self.stored(applied) as docs:
-            docs.update(dict.fromkeys(keys, b""))
+            for key in keys:
+                docs[key] = b""
             self.assertEqual(docs.call("s", None, timeout=PATIENCE), {0: keys})
         with Node(1, data=self.data) as node:
             node.wait_ready(timeout=PATIENCE)

@@ -4,6 +4,7 @@
 #include "cluster/health/for_server.h"
 #include "diagnosis/findings.h"
 #include "server/metrics/exposition.h"
+#include "store/for_server.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -173,6 +174,34 @@ static void write_shard_metrics(text_t *text, const cake_health_t *health)
                   "Number of shards of sharded keyspaces of which this node is a replica.", health->local_shards);
 }
 
+static void write_service_metrics(text_t *text, cake_store_t *store)
+{
+    static const char name[] = "datacake_service_states";
+    cake__service_counts_t counts;
+    if (cake__store_service_counts(store, &counts) != 0)
+        return;
+    expose_family(text, name, "Number of states of shard services on this node, by their condition.");
+    expose_sample(text, name, "state=\"current\"", (double)counts.current);
+    expose_sample(text, name, "state=\"building\"", (double)counts.building);
+    expose_sample(text, name, "state=\"failed\"", (double)counts.failed);
+    expose_sample(text, name, "state=\"stuck\"", (double)counts.stuck);
+    const struct {
+        const char *name, *help;
+        uint64_t value;
+    } events[] = {
+        {"datacake_service_changes_total", "Number of changes that shard services have applied.", counts.changes},
+        {"datacake_service_rebuilds_total", "Number of states that were dropped and built again.", counts.rebuilds},
+        {"datacake_service_answers_total", "Number of requests that this node's states have answered.", counts.answers},
+        {"datacake_service_refusals_total", "Number of requests that this node has refused.", counts.refusals},
+        {"datacake_service_calls_total", "Number of calls of shard services that this node has made.", counts.calls},
+        {"datacake_service_incomplete_calls_total", "Number of this node's calls that lacked a shard.",
+         counts.incomplete_calls},
+        {"datacake_service_hedges_total", "Number of slow requests that this node has sent to a second replica.",
+         counts.hedges}};
+    for (size_t i = 0; i < sizeof events / sizeof *events; i++)
+        expose_metric(text, events[i].name, events[i].help, (double)events[i].value);
+}
+
 void health_write_metrics(http_t *http, text_t *text, cake_health_t *health)
 {
     static const char findings[] = "datacake_findings";
@@ -186,6 +215,7 @@ void health_write_metrics(http_t *http, text_t *text, cake_health_t *health)
                   "otherwise 0.",
                   health->signals[CAKE_SIGNAL_SERVING].err == 0);
     write_shard_metrics(text, health);
+    write_service_metrics(text, http->options.store);
     expose_family(text, findings, "Number of problems that this node reports, by check and severity.");
     const char *labels;
     const json_t *count;
