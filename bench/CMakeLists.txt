@@ -7,6 +7,7 @@ foreach(source ${sources})
   target_link_libraries(bench-${stem} PRIVATE cake_all)
   add_dependencies(benchmarks bench-${stem})
 endforeach()
+target_link_libraries(bench-search PRIVATE cake_http) # It includes examples/search.c.
 
 # For scripts/bench-peers: a client of redis, and SQLite and LMDB used directly.
 add_executable(peer-redis EXCLUDE_FROM_ALL peers/redis.c)

@@ -49,7 +49,7 @@ def section_docs() -> Iterator[Step]:
     yield Step("docs/tables", ["scripts/docs/reference.py", BIN, "--check"], needs=GCC)
     yield Step("docs/demo", ["scripts/demo", "build/gcc"], needs=GCC, cost=50)
     tutorials = ("docs/start/{quick-start,c-tutorial,group-tutorial,search-tutorial,python-store-tutorial}.md "
-                 "docs/library/python-groups.md")
+                 "docs/library/{python-groups,services}.md")
     for name, pages in ("readme", "README.md"), ("tutorials", tutorials):
         install = f"""prefix=$PWD/{LOGS}/{name}-prefix
             cmake --install build/gcc --prefix "$prefix" >/dev/null

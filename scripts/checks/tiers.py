@@ -47,7 +47,8 @@ TRIGGERS = {
     "models/*": ["tests/models/*"],
     "h2spec/suite": ["src/rpc/*", "scripts/h2spec"],
     "docs/site": ["docs/README.md", "scripts/docs/*"],
-    "docs/tutorials": ["docs/start/*", "docs/library/python-groups.md", "examples/*", "bindings/python/examples/*"],
+    "docs/tutorials": ["docs/start/*", "docs/library/python-groups.md", "docs/library/services.md", "examples/*",
+                       "bindings/python/examples/*"],
     "python/tutorial": ["docs/start/python-tutorial.md", "bindings/python/examples/*"],
 }
 THREADED_LAYERS = ["env", "uv", "rpc", "storage", "disk", "sqlite", "lmdb", "segments", "node"]

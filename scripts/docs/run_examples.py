@@ -50,7 +50,9 @@ def parse(page: pathlib.Path) -> tuple[list[Step], dict[str, str]]:
             steps.append(Step(f"cat >{name} <<'END OF FILE'\n{files[name]}END OF FILE\n"))
         elif language == "sh" and marker != "not run":
             if marker.startswith("example: "):
-                steps.append(Step(f"cp {shlex.quote(str(ROOT / 'examples' / marker.removeprefix('example: ')))} .\n"))
+                name = marker.removeprefix("example: ")
+                example = next(folder / name for folder in EXAMPLES if (folder / name).exists())
+                steps.append(Step(f"cp {shlex.quote(str(example))} .\n"))
             previous = Step(text)
             steps.append(previous)
         elif language == "text" and step is not None:

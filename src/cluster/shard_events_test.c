@@ -353,6 +353,62 @@ static void a_node_that_is_cut_off_has_not_caught_up(void **state)
     voting_close(&voting);
 }
 
+static int count_versions(const indexer_t *indexer, int least)
+{
+    int count = 0;
+    for (uint8_t key = 0; key < KEYS; key++)
+        count += indexer->shards[0].versions[key] >= least;
+    return count;
+}
+
+/* The last key is overwritten before each round has reached it. The writes never pause. */
+static void a_shard_has_not_caught_up_without_a_document_that_keeps_changing(void **state)
+{
+    static const uint8_t value[64 << 10] = {1};
+    voting_t voting = {0};
+    indexer_t indexer = {.only_local = true};
+    sharded_open(&voting, 3, 1, 3, NULL);
+    for (int round = 0; round < 2000 && !indexer.shards[0].is_caught_up; round++) {
+        for (uint8_t key = round == 0 ? 0 : KEYS - 20; key < KEYS; key++)
+            assert_int_equal(
+                cake_store_put(store_at(&voting, 1), "ks", cake_key_bytes(&key, 1), value, sizeof value, CAKE_ALL), 0);
+        if (round == 0)
+            follow(&voting, 1, &indexer, 1);
+        for (int i = 0; i < 8 && !indexer.shards[0].is_caught_up; i++) {
+            assert_int_equal(cake_watch_grant(indexer.watch, 1), 0);
+            pass_ms(&voting, 5);
+        }
+    }
+    assert_true(indexer.shards[0].is_caught_up);
+    assert_int_equal(count_versions(&indexer, 1), KEYS);
+    voting_close(&voting);
+}
+
+static void a_replica_with_a_full_disk_has_not_caught_up_and_comes_last(void **state)
+{
+    voting_t voting = {0};
+    indexer_t local = {.only_local = true}, whole = {0};
+    refusing_t refusing;
+    sharded_open(&voting, 3, 1, 3, NULL);
+    write_all(&voting, 1, 0);
+    refuse_documents(voting.cluster.members[2].storage, &refusing, CAKE_ENOSPC);
+    write_key(&voting, 0, 2, 0);
+    follow(&voting, 2, &local, 1000);
+    follow(&voting, 2, &whole, 1000);
+    pass_ms(&voting, 10000);
+    assert_false(local.shards[0].is_caught_up);
+    assert_true(whole.shards[0].is_caught_up);
+    assert_int_equal(count_versions(&whole, 2), 1);
+    for (int id = 1; id <= 3; id++) {
+        cake_shard_map_t *map;
+        assert_int_equal(cake_store_shard_map(store_at(&voting, id), "ks", &map), 0);
+        assert_int_equal(map->shards[0]->live_count, 3);
+        assert_int_equal(map->shards[0]->node_ids[2], 2);
+        cake_shard_map_free(map);
+    }
+    voting_close(&voting);
+}
+
 static void an_unsharded_keyspace_is_one_local_shard(void **state)
 {
     voting_t voting = {0};
@@ -509,6 +565,8 @@ int main(void)
         cmocka_unit_test(a_damaged_position_that_is_found_late_resets_its_shard),
         cmocka_unit_test(moves_with_expiries_replay_only_the_moved_shards),
         cmocka_unit_test(a_node_that_is_cut_off_has_not_caught_up),
+        cmocka_unit_test(a_shard_has_not_caught_up_without_a_document_that_keeps_changing),
+        cmocka_unit_test(a_replica_with_a_full_disk_has_not_caught_up_and_comes_last),
         cmocka_unit_test(an_unsharded_keyspace_is_one_local_shard),
         cmocka_unit_test(watches_continue_after_a_deletion),
         cmocka_unit_test(a_local_scan_fails_if_a_shard_leaves),
