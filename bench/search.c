@@ -3,11 +3,12 @@
  *
  *   bench-search [documents (200000)]
  *
- * A document has 20 to 100 words, whose frequencies follow Zipf's law. A query is a word of about 0.2% of the documents. */
+ * A document has 20 to 100 words, whose frequencies follow Zipf's law. A query is one word, which about 0.2% of
+ * the documents have. */
 int example_main(int argc, char **argv);
 #define main  example_main
 #define check check_result
-#include "../examples/search.c" /* NOLINT(bugprone-suspicious-include): The benchmark measures the example's callbacks. */
+#include "../examples/search.c" /* NOLINT(bugprone-suspicious-include): The example has the callbacks. */
 #undef check
 #undef main
 

@@ -57,7 +57,7 @@ class Node(Server):
         return curl(f"http://{self.address}/search/query", "--http2-prior-knowledge", body=text)
 
     def metric(self, name):
-        return int(re.search(rf"^datacake_{re.escape(name)} (\d+)", curl(f"http://{self.http}/metrics")[1], re.M)[1])
+        return int(re.search(rf"\ndatacake_{re.escape(name)} (\d+)", curl(f"http://{self.http}/metrics")[1])[1])
 
     def limit_file_size(self, size):
         resource.prlimit(self.process.pid, resource.RLIMIT_FSIZE, (size, resource.RLIM_INFINITY))

@@ -1,6 +1,6 @@
-/* datacake/services.h declares shard services. A *shard service* derives a *state*, such as an index, from each shard of
- * a keyspace. Every replica of the shard keeps that state up to date, and answers queries from it. An unsharded keyspace
- * is shard 0 on every node. docs/library/services.md is the guide. */
+/* datacake/services.h declares shard services. A *shard service* derives a *state*, such as an index, from each shard
+ * of a keyspace. Every replica of the shard keeps that state up to date, and answers queries from it. An unsharded
+ * keyspace is shard 0 on every node. docs/library/services.md is the guide. */
 #ifndef DATACAKE_SERVICES_H
 #define DATACAKE_SERVICES_H
 
@@ -44,17 +44,17 @@ typedef struct cake_shard_service {
     /* Opens or creates the state of a shard, and writes the position that the state has stored, if it has one. After an
      * error, the callback must release its resources, because `close` does not run. */
     int (*open)(void *arg, uint32_t shard, void **state, cake_shard_output_t *out);
-    /* Applies the changes in their order. A state on disk stores the position in the same transaction, which need not be
-     * synced. The count may be 0. A change may repeat an earlier one, and a delete may name an unknown key. A zero byte
-     * follows each key and each value. After an error, the node closes the state and opens it again. */
+    /* Applies the changes in their order. A state on disk stores the position in the same transaction, which need not
+     * be synced. The count may be 0. A change may repeat an earlier one, and a delete may name an unknown key. A zero
+     * byte follows each key and each value. After an error, the node closes the state and opens it again. */
     int (*apply)(void *state, const cake_change_t *const *changes, size_t count, cake_slice_t position,
                  cake_shard_output_t *out);
     /* Writes the answer to a request, and must not change the state. A zero byte follows the request. Several replicas
      * may run the same request. CAKE_EINVAL fails the whole call, and any other error moves on to the next replica. */
     int (*query)(void *state, cake_slice_t request, cake_shard_output_t *out);
     /* Writes some of the state's keys that follow `after` in the state's own order, with one cake_shard_write for each
-     * key. `after` is empty at first, and a zero byte follows it. The callback writes nothing if no key follows. It is optional, and spares a state
-     * that has missed deletes or expiries a rebuild. */
+     * key. `after` is empty at first, and a zero byte follows it. The callback writes nothing if no key follows. It is
+     * optional, and spares a state that has missed deletes or expiries a rebuild. */
     int (*keys)(void *state, cake_slice_t after, cake_shard_output_t *out);
     /* Releases a state, and keeps its files. This callback is optional. */
     void (*close)(void *state);
@@ -67,10 +67,10 @@ typedef struct cake_shard_service {
 /* This macro initializes a cake_shard_service_t. */
 #define CAKE_SHARD_SERVICE_INIT CAKE_SIZED(cake_shard_service_t)
 
-/* Starts a service on this node, and copies *service. Add the service in the callback `prepare` of an instance, so that
- * readiness and moves wait for its states from the start.
+/* Starts a service on this node, and copies *service. Add the service in the callback `prepare` of an instance, so
+ * that readiness and moves wait for its states from the start.
  *
- * Returns 0, CAKE_EINVAL, CAKE_ENOMEM, CAKE_ECLOSED, or CAKE_EDUPLICATE if the keyspace has a service with that name. */
+ * Returns 0, CAKE_EINVAL, CAKE_ENOMEM, CAKE_ECLOSED, or CAKE_EDUPLICATE if the keyspace has a service of that name. */
 CAKE_API int cake_shard_service_add(cake_store_t *store, const cake_shard_service_t *service);
 
 /* Closes the states of a service and keeps their files, as closing the store does. The call waits for the running

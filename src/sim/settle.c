@@ -24,7 +24,7 @@
 #define RESTART_ONE_IN 8
 #define COLLECT_ONE_IN 4
 #define CALM_NS        (15 * CAKE__SECOND_NS)  /* by then all calls have ended or timed out */
-#define STATES_NS      (120 * CAKE__SECOND_NS) /* A retry waits for up to 30 s, and a position that is ahead for 60 s. */
+#define STATES_NS      (120 * CAKE__SECOND_NS) /* A retry waits up to 30 s, and a position that is ahead 60 s. */
 #define FOLLOWER_NS    (60 * CAKE__SECOND_NS)  /* followers grant at least one change a second */
 
 /* Starts nodes that are down: those that were stopping as the chaos ended, and those that were refused. */
@@ -304,6 +304,21 @@ static uint64_t purge_ns(const cake__trial_t *trial)
     return age_ms * CAKE_NS_PER_MS + PURGE_GRACE_NS;
 }
 
+static void restart_all(cake__trial_t *trial)
+{
+    cake__note(trial, "all nodes restart");
+    trial->is_over = false;
+    cake__keep_up(trial);
+    if (!have_groups_recovered(trial) || !await(trial, "restart", is_still, CONVERGENCE_NS))
+        return;
+    cake__check_final(trial);
+    if (has_last_round(trial)) {
+        cake__check_final(trial);
+        cake__check_kinds(trial);
+        cake__check_redis(trial);
+    }
+}
+
 void cake__settle(cake__trial_t *trial)
 {
     uint64_t began_ns = cake__world_now_ns(trial->world);
@@ -365,17 +380,6 @@ void cake__settle(cake__trial_t *trial)
     if (cake__has_failed(trial) || trial->options.no_shutdown_check || !cake__stop_all(trial) ||
         trial->services != NULL)
         return;
-    if (cake__below(trial, CAKE__TRIAL_DRAW_PLAN, RESTART_ONE_IN) != 0)
-        return;
-    cake__note(trial, "all nodes restart");
-    trial->is_over = false;
-    cake__keep_up(trial);
-    if (!have_groups_recovered(trial) || !await(trial, "restart", is_still, CONVERGENCE_NS))
-        return;
-    cake__check_final(trial);
-    if (has_last_round(trial)) {
-        cake__check_final(trial);
-        cake__check_kinds(trial);
-        cake__check_redis(trial);
-    }
+    if (cake__below(trial, CAKE__TRIAL_DRAW_PLAN, RESTART_ONE_IN) == 0)
+        restart_all(trial);
 }

@@ -43,7 +43,7 @@ class ShardState(abc.ABC):
     :param directory: The directory for the files of this state. The node creates and deletes it.
     """
 
-    def __init__(self, shard: int, directory: pathlib.Path) -> None:  # noqa: B027  A state may need no constructor.
+    def __init__(self, shard: int, directory: pathlib.Path) -> None:
         pass
 
     def position(self) -> bytes | None:
@@ -76,7 +76,7 @@ class ShardState(abc.ABC):
         """
         raise NotImplementedError
 
-    def close(self) -> None:  # noqa: B027  This method is optional.
+    def close(self) -> None:
         """Release the resources of the state, and keep its files."""
 
 

@@ -10,10 +10,9 @@ import tempfile
 import threading
 import unittest
 
-from waiting import PATIENCE, until
-
 import datacake
 from datacake import Delete, Level, Node, Put, ShardService, ShardState, aio
+from waiting import PATIENCE, until
 
 
 class Values(ShardState):

@@ -36,7 +36,7 @@ static void report_failure(cake__assessment_t *assessment, const affected_t *fai
 }
 
 /* Only a node that is starting becomes unready, because one bad document would otherwise affect all its replicas. The
- * states must include the writes that the node has missed, so they are asked only when nothing else denies readiness. */
+ * states must include the writes that the node has missed, so they are asked only if nothing else denies readiness. */
 static void check_service(cake__assessment_t *assessment, cake__shard_service_t *service)
 {
     const bool is_starting = !assessment->health->has_documents,

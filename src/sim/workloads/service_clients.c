@@ -21,20 +21,6 @@ static bool is_own(const cake__trial_t *trial, uint32_t space)
     return space >= trial->services->hot_space;
 }
 
-uint32_t cake__served_key_count(const cake__trial_t *trial, uint32_t space)
-{
-    return is_own(trial, space) ? CAKE__HOT_KEYS : space < trial->plan.keyspaces ? trial->plan.keys : 0;
-}
-
-/* Every third hot key is too long for its ID, so that its expiry needs a read. */
-cake_slice_t cake__served_key(const cake__trial_t *trial, uint32_t space, uint32_t key, char out[64])
-{
-    if (!is_own(trial, space))
-        return cake__slice(out, cake__key_text(trial, key, out));
-    return cake__slice(out,
-                       (size_t)snprintf(out, 64, key % 3 == 0 ? "%u-longer-than-an-id-can-hold" : "%u", (unsigned)key));
-}
-
 /* Returns the node for the next request, or NULL. The callback runs again as long as the clients do. */
 static cake__trial_node_t *next_client(cake__trial_t *trial, uint32_t mean_ms, cake_event_fn again)
 {

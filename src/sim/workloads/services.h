@@ -2,11 +2,14 @@
  *
  *   services.c          the service, whose callbacks fail, are slow or hang, and whose states get lost
  *   service_clients.c   the calls, and the writes to two further keyspaces with hot keys, TTLs and drops
- *   check_services.c    the checkers "answers", "states" and "availability"
+ *   service_operator.c  the moves, restarts and drains of the checker "availability"
+ *   check_services.c    the checkers "answers" and "states"
  *
- * Every node runs the service on every keyspace of the run. A state lists keys and timestamps, and so does its answer. */
+ * Every node runs the service on every keyspace of the run. A state and its answer list keys and timestamps. */
 #ifndef CAKE_SIM_WORKLOADS_SERVICES_H
 #define CAKE_SIM_WORKLOADS_SERVICES_H
+
+#include <stdio.h>
 
 #include <datacake/services.h>
 
@@ -85,6 +88,21 @@ static inline uint32_t cake__services_below(cake__trial_t *trial, uint64_t bound
     return (uint32_t)cake__below(trial, CAKE__TRIAL_DRAW_WORKLOAD, bound);
 }
 
+/* Returns the number of keys that a call to this space checks. */
+static inline uint32_t cake__served_key_count(const cake__trial_t *trial, uint32_t space)
+{
+    return space >= trial->services->hot_space ? CAKE__HOT_KEYS : space < trial->plan.keyspaces ? trial->plan.keys : 0;
+}
+
+/* Every third hot key is too long for its ID, so that its expiry needs a read. */
+static inline cake_slice_t cake__served_key(const cake__trial_t *trial, uint32_t space, uint32_t key, char out[64])
+{
+    if (space < trial->services->hot_space)
+        return cake__slice(out, cake__key_text(trial, key, out));
+    return cake__slice(out,
+                       (size_t)snprintf(out, 64, key % 3 == 0 ? "%u-longer-than-an-id-can-hold" : "%u", (unsigned)key));
+}
+
 static inline const char *cake__served_keyspace(const cake__trial_t *trial, uint32_t space)
 {
     return space == trial->services->plain_space ? CAKE__PLAIN_KEYSPACE : trial->shards->spaces[space].name;
@@ -111,15 +129,14 @@ void cake__service_clients_start(
     cake__trial_t *trial); /* The clients run during the faults, or while is_calm is set. */
 void cake__service_clients_free(cake__trial_t *trial);
 
-/* Returns the number of keys that a call to this space checks, and writes the text of such a key. */
-uint32_t cake__served_key_count(const cake__trial_t *trial, uint32_t space);
-cake_slice_t cake__served_key(const cake__trial_t *trial, uint32_t space, uint32_t key, char out[64]);
-
 /* ---- check_services.c ---- */
 
 void cake__check_shard_answers(const cake__service_call_t *call, int err, const char *message,
                                const cake_shard_answer_t *const *answers, size_t count);
 bool cake__are_states_equal(cake__trial_t *trial, char *why, size_t size);
+
+/* ---- service_operator.c ---- */
+
 /* Moves shards, restarts nodes and drains one node while clients call the service. Time passes. */
 void cake__check_service_availability(cake__trial_t *trial);
 

@@ -33,7 +33,7 @@ struct cake_shard_output {
     char message[CAKE__SERVICE_MESSAGE_MAX];
 };
 
-/* A request asks one replica about one shard. It belongs to the replica from cake__service_request_serve until `reply`. */
+/* A request asks one replica about one shard. The replica owns it from cake__service_request_serve until `reply`. */
 typedef struct cake__service_request {
     cake__list_t link; /* The request is in state->requests or in job->requests. */
     cake_slice_t service, keyspace;
@@ -100,7 +100,7 @@ typedef struct cake__shared_barrier {
     uint64_t ticket;     /* and has got this ticket, unless it is 0. */
 } cake__shared_barrier_t;
 
-/* A *ticket* stands for the content of the local copy at the moment when the ticket is issued. Tickets pass three stages
+/* A *ticket* stands for the content of the local copy when the ticket is issued. Tickets pass three stages
  * in their order, so issued >= marked >= reported >= applied. */
 typedef struct cake__service_tickets {
     uint64_t issued;

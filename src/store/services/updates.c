@@ -5,8 +5,8 @@
  *
  * Writes never wait for a state. If the queue is full, the source falls behind, and later reads the latest versions.
  *
- * A source that may have missed deletes continues if the service lists its keys. The state is then *reconciled*: each of
- * its keys that the copy lacks is deleted. The position records an unfinished reconciliation, so a crash repeats it. */
+ * A source that may have missed deletes continues if the service lists its keys. The state is then *reconciled*: each
+ * of its keys that the copy lacks is deleted. The position records that until the end, so a crash repeats the work. */
 #include "store/documents/keyspace.h"
 #include "store/services/services.h"
 #include "store/watching/from_watch.h"
@@ -260,7 +260,7 @@ bool cake__updates_begin_apply(cake__service_state_t *state)
     return true;
 }
 
-/* A batch of the same size takes a millisecond in one service and a minute in another, where it would count as stuck. */
+/* The same batch takes a millisecond in one service and a minute in another, where it would count as stuck. */
 static void adapt_limit(cake__shard_service_t *service, const cake__service_job_t *job)
 {
     const uint64_t elapsed_ms = job->elapsed_ns / CAKE_NS_PER_MS;

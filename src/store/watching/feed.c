@@ -287,7 +287,7 @@ static void report_event(part_t *part, cake_shard_event_kind_t kind, const cake_
 }
 
 /* Runs when the watcher of single shards has all changes of the shard. A busy shard reports its progress rarely.
- * Any voter may send the documents, but it may lag, so a shard with a quorum has caught up only after a further fetch. */
+ * The voter that sends the documents may lag, so a shard with a quorum has caught up only after a further fetch. */
 static void report_progress(part_t *part)
 {
     cake_env_t *env = part->feed->store->env;
