@@ -93,7 +93,8 @@ static int apply(void *index, const cake_change_t *const *changes, size_t count,
 {
     int err = run(index, BEGIN, NULL, out);
     for (size_t i = 0; i < count; i++) {
-        for (int step = UNINDEX; err == 0 && step <= (changes[i]->is_delete ? DELETE : INDEX); step++)
+        const bool is_member = *(const uint8_t *)changes[i]->key.data == 0xff; /* Counters and sets have no text. */
+        for (int step = UNINDEX; err == 0 && step <= (changes[i]->is_delete || is_member ? DELETE : INDEX); step++)
             err = run(index, step, (cake_slice_t[]){changes[i]->key, changes[i]->value}, out);
     }
     err = err != 0 ? err : run(index, SAVE, &position, out);

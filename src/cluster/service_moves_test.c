@@ -56,6 +56,70 @@ static void a_failed_state_cancels_its_move_but_no_repair(void **state)
     voting_close(&scene.voting);
 }
 
+static void a_failed_service_does_not_end_the_wait_for_another_service(void **state)
+{
+    scene_t scene = {.machines[2].holds = ~0u};
+    machine_t broken = {.open_err = CAKE_EIO};
+    const cake_shard_service_t service = {
+        sizeof service,       "broken",      "ks", .open = open_table, .apply = apply_to_table,
+        .query = query_table, .arg = &broken};
+    scene_open(&scene, 1, 1);
+    write_keys(&scene, 1, 0, KEYS, 1, 0);
+    assert_int_equal(cake_shard_service_add(store_at(&scene.voting, 1), &service), 0);
+    serve(&scene, add_node(&scene.voting));
+    pass_ms(&scene.voting, 8000);
+    assert_true(count_moves(&scene) > 0);
+    assert_int_equal(count_local_shards(&scene, 1), SHARDS);
+    release(&scene, 2);
+    voting_close(&scene.voting);
+}
+
+static void a_confirmed_drain_ends_although_the_new_states_fail(void **state)
+{
+    scene_t scene = {.machines[4].open_err = CAKE_EIO};
+    cake_cluster_outcome_t outcome = CAKE_CLUSTER_OUTCOME_INIT;
+    cake_cluster_operation_t drain = {sizeof drain, .action = CAKE_CLUSTER_FORGET, .node_id = 3, .drain = true};
+    scene_open(&scene, 3, 3);
+    write_keys(&scene, 1, 0, KEYS, 1, 0);
+    serve(&scene, add_node(&scene.voting));
+    pass_ms(&scene.voting, 20000);
+    assert_int_not_equal(cake_cluster_operate(scene.voting.cluster.members[1].node, &drain, &outcome), 0);
+    assert_contains(outcome.message, "fail to build the states");
+    drain.confirm = true;
+    assert_int_equal(cake_cluster_operate(scene.voting.cluster.members[1].node, &drain, NULL), 0);
+    assert_int_equal(count_local_shards(&scene, 4), SHARDS);
+    voting_close(&scene.voting);
+}
+
+static void a_document_that_fails_on_all_replicas_blocks_no_drain(void **state)
+{
+    scene_t scene = {0};
+    cake_cluster_outcome_t outcome = CAKE_CLUSTER_OUTCOME_INIT;
+    const cake_cluster_operation_t drain = {sizeof drain, .action = CAKE_CLUSTER_FORGET, .node_id = 3, .drain = true};
+    scene_open(&scene, 4, 3);
+    write_keys(&scene, 1, 0, KEYS, 1, 0);
+    assert_keys(&scene, 1, KEYS);
+    write_keys(&scene, 1, 0, 20, POISON, 0);
+    pass_ms(&scene.voting, 2000);
+    (void)cake_cluster_operate(scene.voting.cluster.members[1].node, &drain, &outcome);
+    assert_int_equal(count_local_shards(&scene, 4), SHARDS);
+    assert_int_equal(count_local_shards(&scene, 1), SHARDS);
+    voting_close(&scene.voting);
+}
+
+static void a_node_is_not_safe_to_stop_while_the_queries_of_the_others_fail(void **state)
+{
+    scene_t scene = {.machines[2].query_err = CAKE_EIO, .machines[3].query_err = CAKE_EIO};
+    scene_open(&scene, 3, 3);
+    write_keys(&scene, 1, 0, KEYS, 1, 0);
+    for (int i = 0; i < 60; i++)
+        assert_keys(&scene, 1 + i % 3, KEYS);
+    assert_contains(finding_of(&scene, 2, "service_failed").text, "query has failed");
+    assert_int_not_equal(await_signal(&scene, 1, CAKE_SIGNAL_SAFE_TO_STOP, NULL), 0);
+    assert_int_equal(await_signal(&scene, 2, CAKE_SIGNAL_SAFE_TO_STOP, NULL), 0);
+    voting_close(&scene.voting);
+}
+
 static void only_a_confirmed_drain_moves_shards_to_a_node_without_the_service(void **state)
 {
     scene_t scene = {0};
@@ -67,7 +131,7 @@ static void only_a_confirmed_drain_moves_shards_to_a_node_without_the_service(vo
     assert_int_equal(count_local_shards(&scene, 4), 0);
     assert_keys(&scene, 4, KEYS);
     assert_int_not_equal(drain(&scene, 3, false, &outcome), 0);
-    assert_contains(outcome.message, "only nodes without the shard services of node 3 can take shards 0, 1, 2, 3");
+    assert_contains(outcome.message, "from node 3 lack its shard services");
     assert_int_equal(drain(&scene, 3, true, &outcome), 0);
     assert_int_equal(count_local_shards(&scene, 4), SHARDS);
     for (int i = 0; i < 10; i++)
@@ -139,6 +203,10 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_move_waits_for_the_new_state_and_drops_the_old_one),
         cmocka_unit_test(a_failed_state_cancels_its_move_but_no_repair),
+        cmocka_unit_test(a_failed_service_does_not_end_the_wait_for_another_service),
+        cmocka_unit_test(a_confirmed_drain_ends_although_the_new_states_fail),
+        cmocka_unit_test(a_document_that_fails_on_all_replicas_blocks_no_drain),
+        cmocka_unit_test(a_node_is_not_safe_to_stop_while_the_queries_of_the_others_fail),
         cmocka_unit_test(only_a_confirmed_drain_moves_shards_to_a_node_without_the_service),
         cmocka_unit_test(a_drain_prefers_a_node_with_the_service),
         cmocka_unit_test(a_state_is_dropped_if_its_shard_has_left_meanwhile),

@@ -208,6 +208,36 @@ static void a_document_that_never_applies_is_named_and_stops_no_write(void **sta
     voting_close(&scene.voting);
 }
 
+static void a_state_in_memory_names_its_bad_document_too(void **state)
+{
+    scene_t scene = {.machines[1].is_in_memory = true};
+    scene_open(&scene, 1, 1);
+    write_keys(&scene, 1, 0, KEYS - 20, 1, 0);
+    assert_keys(&scene, 1, KEYS - 20);
+    scene.machines[1].holds = ~0u;
+    write_keys(&scene, 1, KEYS - 20, 19, 1, 0);
+    write_keys(&scene, 1, KEYS - 1, 1, POISON, 0);
+    release(&scene, 1);
+    for (int i = 0; i < 5; i++) {
+        pass_ms(&scene.voting, 20000);
+        assert_contains(finding_of(&scene, 1, "service_failed").text, "for the key \"399\"");
+    }
+    voting_close(&scene.voting);
+}
+
+static void a_corrupt_state_is_dropped_before_its_service_stops(void **state)
+{
+    scene_t scene = {0};
+    scene_open(&scene, 1, 1);
+    write_keys(&scene, 1, 0, KEYS, 1, 0);
+    assert_keys(&scene, 1, KEYS);
+    scene.machines[1].query_err = CAKE_ECORRUPT;
+    assert_int_equal(call_all(&scene, 1).missing, SHARDS);
+    assert_int_equal(cake_shard_service_remove(store_at(&scene.voting, 1), "ks", "table"), 0);
+    assert_int_equal(count_tables(&scene, 1), 0);
+    voting_close(&scene.voting);
+}
+
 static void a_stuck_callback_affects_only_its_shard(void **state)
 {
     scene_t scene = {0};
@@ -276,6 +306,8 @@ int main(void)
         cmocka_unit_test(a_crash_during_a_reconciliation_repeats_it),
         cmocka_unit_test(a_deleted_damaged_or_corrupt_state_is_built_again),
         cmocka_unit_test(a_document_that_never_applies_is_named_and_stops_no_write),
+        cmocka_unit_test(a_state_in_memory_names_its_bad_document_too),
+        cmocka_unit_test(a_corrupt_state_is_dropped_before_its_service_stops),
         cmocka_unit_test(a_stuck_callback_affects_only_its_shard),
         cmocka_unit_test(a_service_follows_the_creation_and_deletion_of_its_keyspace),
         cmocka_unit_test(closing_the_store_ends_a_waiting_call),

@@ -32,6 +32,7 @@ typedef struct machine {
     unsigned holds; /* `apply` waits for release() in the shards with these bits. */
     int open_err, query_err;
     bool lacks_keys;
+    bool is_in_memory; /* A state has no position. */
     int puts, deletes, drops, queries;
 } machine_t;
 
@@ -49,7 +50,7 @@ static inline int open_table(void *arg, uint32_t shard, void **state, cake_shard
     table->machine = machine;
     table->shard = shard;
     table->exists = true;
-    return cake_shard_write(out, table->position, table->position_len);
+    return cake_shard_write(out, table->position, machine->is_in_memory ? 0 : table->position_len);
 }
 
 static inline int apply_to_table(void *state, const cake_change_t *const *changes, size_t count, cake_slice_t position,

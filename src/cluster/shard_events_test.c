@@ -384,6 +384,25 @@ static void a_shard_has_not_caught_up_without_a_document_that_keeps_changing(voi
     voting_close(&voting);
 }
 
+/* The reader pauses for so long that the watch gives up its records, and gathers them again. */
+static void a_shard_with_a_slow_reader_catches_up_under_steady_overwrites(void **state)
+{
+    voting_t voting = {0};
+    indexer_t indexer = {.only_local = true};
+    sharded_open(&voting, 3, 1, 3, NULL);
+    write_all(&voting, 1, 0);
+    follow(&voting, 1, &indexer, 1);
+    for (uint8_t version = 2; version < 60 && !indexer.shards[0].is_caught_up; version++) {
+        for (uint8_t key = version % 2; key < KEYS; key += 2)
+            write_key(&voting, (uint8_t)((key * 7 + version) % KEYS), version, 0);
+        assert_int_equal(cake_watch_grant(indexer.watch, 10), 0);
+        pass_ms(&voting, 1500);
+    }
+    assert_true(indexer.shards[0].is_caught_up);
+    assert_int_equal(count_versions(&indexer, 1), KEYS);
+    voting_close(&voting);
+}
+
 static void a_replica_with_a_full_disk_has_not_caught_up_and_comes_last(void **state)
 {
     voting_t voting = {0};
@@ -566,6 +585,7 @@ int main(void)
         cmocka_unit_test(moves_with_expiries_replay_only_the_moved_shards),
         cmocka_unit_test(a_node_that_is_cut_off_has_not_caught_up),
         cmocka_unit_test(a_shard_has_not_caught_up_without_a_document_that_keeps_changing),
+        cmocka_unit_test(a_shard_with_a_slow_reader_catches_up_under_steady_overwrites),
         cmocka_unit_test(a_replica_with_a_full_disk_has_not_caught_up_and_comes_last),
         cmocka_unit_test(an_unsharded_keyspace_is_one_local_shard),
         cmocka_unit_test(watches_continue_after_a_deletion),

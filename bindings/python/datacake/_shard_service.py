@@ -2,11 +2,13 @@
 import abc
 import contextlib
 import dataclasses
+import fcntl
 import hashlib
 import inspect
 import itertools
 import json
 import logging
+import os
 import pathlib
 import re
 import shutil
@@ -58,7 +60,7 @@ class ShardState(abc.ABC):
         """Apply the changes in their order. A state on disk stores the position in the same transaction.
 
         The list may be empty. A change may repeat an earlier one, and a delete may name an unknown key. Counters and
-        collections do not appear.
+        collections do not appear. A key that is not UTF-8 has surrogates, as after ``os.fsdecode``.
         """
 
     @abc.abstractmethod
@@ -69,7 +71,7 @@ class ShardState(abc.ABC):
         """
 
     def keys(self, after: str) -> Iterable[str]:
-        """Return some of the keys that follow ``after`` in the state's own order, or nothing after the last key.
+        """Return some of the keys that follow ``after`` in the state's own order, or an empty list at the end.
 
         ``after`` is empty at first. This method is optional, and spares a rebuild if the state has missed deletes or
         expiries while its node was down.
@@ -89,7 +91,7 @@ class ShardService:
     :param name: The name of the service, which has at most 63 bytes.
     :param keyspace: The name of the keyspace, which need not exist yet.
     :param state_class: The subclass of :class:`ShardState`.
-    :param values: The codec of the documents.
+    :param values: The codec of the documents. A value that it cannot decode counts as a failure of ``apply``.
     :param codec: The codec of requests and answers.
     :param version: The node rebuilds a state that has another version.
     :param threads: The number of states whose methods can run concurrently. Default: the number of usable cores.
@@ -158,6 +160,30 @@ def _run_method(service: ShardService, state: ShardState, op: int, data: bytes) 
     return b""
 
 
+@contextlib.contextmanager
+def _locked(directory: pathlib.Path) -> Iterator[None]:
+    """A method that a closed node has abandoned may still write, so no other state may use its files meanwhile."""
+    descriptor = os.open(directory, os.O_RDONLY)
+    try:
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise errors.BusyError(f"a method of a closed node is still using {directory}") from None
+        yield
+    finally:
+        fcntl.flock(descriptor, fcntl.LOCK_UN)  # A forked process may have a copy of the descriptor.
+        os.close(descriptor)
+
+
+def _delete(directory: pathlib.Path) -> None:
+    """The directory is renamed first, because a crash must not leave a position without its data."""
+    deleted = directory.with_suffix(".deleted")
+    with contextlib.suppress(FileNotFoundError):
+        shutil.rmtree(deleted)
+    with contextlib.suppress(FileNotFoundError), _locked(directory):
+        shutil.rmtree(directory.rename(deleted))
+
+
 class ServiceHost(CallbackHost):
     """The shard services of one node."""
 
@@ -173,7 +199,8 @@ class ServiceHost(CallbackHost):
             raise errors.InvalidError(f"the services of a keyspace need different names: {names}")
         self._names = [[ffi.new("char[]", _c.name(name)) for name in pair] for pair in names]
         self._definitions = [self._define(number, service) for number, service in enumerate(self._services)]
-        self._states: dict[tuple[int, int], ShardState] = {}  # A state is absent while one of its methods runs.
+        # A state is absent while one of its methods runs. Its stack closes the state, and unlocks its directory.
+        self._states: dict[tuple[int, int], tuple[ShardState, contextlib.ExitStack]] = {}
 
     def start(self) -> Any:
         """Start serving callbacks until the node has stopped. Return the array of the cake_shard_service_t."""
@@ -200,32 +227,29 @@ class ServiceHost(CallbackHost):
     def _run(self, call: Any) -> bytes:
         service, key = self._services[call.kind], (call.kind, call.state)
         if call.op == lib.SHARD_DROP:
-            with contextlib.suppress(FileNotFoundError):
-                shutil.rmtree(self._directory_of(service, call.state))
+            _delete(self._directory_of(service, call.state))
             return b""
         if call.op == lib.SHARD_OPEN:
             return self._open(service, key)
-        state = self._states.pop(key)
+        state, resources = self._states.pop(key)
         if call.op == lib.SHARD_CLOSE:
-            state.close()
+            resources.close()
             return b""
         try:
             return _run_method(service, state, call.op, _c.copied(call.input))
         finally:
-            self._states[key] = state
+            self._states[key] = state, resources
 
     def _open(self, service: ShardService, key: tuple[int, int]) -> bytes:
         """Each version has its own directory, so a constructor never sees the files of another version."""
         directory = self._directory_of(service, key[1]) / f"v{service.version}"
         directory.mkdir(parents=True, exist_ok=True)
-        state = service.state_class(key[1], directory)
-        try:
+        with contextlib.ExitStack() as resources:
+            resources.enter_context(_locked(directory.parent))
+            state = resources.enter_context(contextlib.closing(service.state_class(key[1], directory)))
             if not isinstance(position := state.position(), bytes | None):
                 raise TypeError(f"position must return bytes or None, not {type(position).__name__}")
-        except BaseException:
-            state.close()
-            raise
-        self._states[key] = state
+            self._states[key] = state, resources.pop_all()
         return position or b""
 
     def _fail(self, call: Any, error: BaseException) -> tuple[int, bytes]:
@@ -245,8 +269,8 @@ class ServiceHost(CallbackHost):
     def _release_states(self) -> None:
         for key in list(self._states):
             try:
-                if (state := self._states.pop(key, None)) is not None:
-                    state.close()
+                if (opened := self._states.pop(key, None)) is not None:
+                    opened[1].close()
             except Exception:  # noqa: BLE001  The other states must still close.
                 self._log_exception(*key)
         if self._temporary is not None:

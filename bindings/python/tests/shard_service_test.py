@@ -43,10 +43,10 @@ def stored_class(applied):
     class Stored(ShardState):
         def __init__(self, shard, directory):
             self.db = sqlite3.connect(directory / "db", check_same_thread=False)
-            self.db.executescript("CREATE TABLE IF NOT EXISTS docs(key PRIMARY KEY); "
-                                  "CREATE TABLE IF NOT EXISTS position(id PRIMARY KEY, bytes)")
 
         def position(self):
+            self.db.executescript("CREATE TABLE IF NOT EXISTS docs(key PRIMARY KEY); "
+                                  "CREATE TABLE IF NOT EXISTS position(id PRIMARY KEY, bytes)")
             return self.db.execute("SELECT max(bytes) FROM position").fetchone()[0]
 
         def apply(self, changes, position):
@@ -175,14 +175,18 @@ class ShardServiceTest(unittest.TestCase):
                 if entered.is_set():
                     closed.set()
 
-        with Node(1, services=[ShardService("s", "docs", Hanging)]) as node:
+        with Node(1, data=self.data, services=[ShardService("s", "docs", Hanging)]) as node:
             node.wait_ready(timeout=PATIENCE)
             node.keyspace("docs")["a"] = b""
             self.assertTrue(entered.wait(PATIENCE))
             node.keyspace("docs")["b"] = b""
         self.assertFalse(closed.is_set())
-        released.set()
-        self.assertTrue(closed.wait(PATIENCE))
+        with Node(1, data=self.data, services=[ShardService("s", "docs", Values, values=datacake.TEXT)]) as node:
+            until(lambda: any("still using" in finding.cause for finding in node.health().findings))
+            released.set()
+            self.assertTrue(closed.wait(PATIENCE))
+            node.wait(timeout=PATIENCE)
+            self.assertEqual(node.keyspace("docs").call("s", "all", timeout=PATIENCE), {0: {"a": "", "b": ""}})
 
     def test_asyncio(self):
         async def main():

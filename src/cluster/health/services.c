@@ -6,8 +6,6 @@
 #include "cluster/health/health.h"
 #include "cluster/shard_status.h"
 
-#define MISSING_SHOWN_MS 60000u /* A service counts as missing for this long after a request for it. */
-
 /* These states of one service have the same problem. */
 typedef struct {
     cake__shard_tally_t tally;
@@ -28,11 +26,16 @@ static void add_state(affected_t *affected, const cake__service_state_t *state)
 static void report_failure(cake__assessment_t *assessment, const affected_t *failed, unsigned denied)
 {
     const cake__service_state_t *state = failed->first;
-    cake__assessment_report(
-        assessment, (cake__problem_t){"service_failed", CAKE_SEVERITY_WARNING, denied, CAKE_EIO},
-        "On node %u, service %s has no working state for %s, because %s.\n"
-        "Fix the cause, or replace or delete the document. The node tries again at least every 30 seconds.",
-        assessment->node->id, state->service->name, cake__phrase_shards(&failed->tally).text, state->failure);
+    const char *remedy =
+        state->failures == 0 ? "The finding ends with the next answer, or after a minute without a failure"
+        : strstr(state->failure, " for the key ") != NULL
+            ? "If that document is the cause, replace or delete it. The node tries again at least every 30 seconds"
+            : "The node tries again at least every 30 seconds";
+    cake__assessment_report(assessment, (cake__problem_t){"service_failed", CAKE_SEVERITY_WARNING, denied, CAKE_EIO},
+                            "On node %u, service %s has no working state for %s, because %s.\n"
+                            "Fix the cause, because calls fail if no other replica can answer. %s.",
+                            assessment->node->id, state->service->name, cake__phrase_shards(&failed->tally).text,
+                            state->failure, remedy);
 }
 
 /* Only a node that is starting becomes unready, because one bad document would otherwise affect all its replicas. The
@@ -50,7 +53,7 @@ static void check_service(cake__assessment_t *assessment, cake__shard_service_t 
             continue;
         const bool is_needed =
             state->copy.held != NULL && (state->copy.shard == NULL || cake__shard_is_local(state->copy.shard));
-        if (state->is_stuck || state->failures > 0)
+        if (state->is_stuck || state->failures > 0 || cake__service_state_fails_queries(state))
             add_state(state->is_stuck ? &stuck : &failed, state);
         if (waits && is_needed && !cake__updates_have_caught_up(state))
             add_state(&building, state);
@@ -94,7 +97,7 @@ void cake__health_check_services(cake__assessment_t *assessment)
     const cake__services_t *services = store->services;
     const char *name = services->missing.name, *keyspace = services->missing.keyspace;
     if (services->missing.time_ns != 0 &&
-        cake__now_ns(store->env) - services->missing.time_ns < MISSING_SHOWN_MS * CAKE_NS_PER_MS &&
+        cake__now_ns(store->env) - services->missing.time_ns < CAKE__SERVICE_SHOWN_MS * CAKE_NS_PER_MS &&
         cake__service_named(store, cake__slice_str(keyspace), cake__slice_str(name)) == NULL)
         cake__assessment_report(assessment, (cake__problem_t){"service_missing", CAKE_SEVERITY_WARNING},
                                 "Node %u is a replica of keyspace %s, but refuses the calls of service %s, which it "

@@ -57,8 +57,10 @@ static unsigned count_hosts(cake__shard_drain_t *drain, const cake__cluster_part
     unsigned count = kept;
     for (size_t i = 0; i < survey->count && count < shard->keyspace->definition.replicas; i++) {
         const uint16_t id = survey->nodes[i].node_id;
+        const cake__service_report_t services =
+            cake__survey_services(&survey->nodes[i], shard->keyspace->definition.first);
         if (id == node_id || (cake__layout_find(&shard->layout, id) & voters) != 0 ||
-            (needs_service && !cake__survey_services(&survey->nodes[i], shard->keyspace->definition.first).has_service))
+            (needs_service && (!services.has_service || services.declines)))
             continue;
         const cake__shard_host_t host =
             cake__shard_planner_host(parts->registers, survey, cake__peer_find(parts->store, id));
@@ -116,10 +118,12 @@ int cake__shard_drain_refuse(const cake__shard_drain_t *drain)
     cake__operation_t *operation = drain->operation;
     const bool is_last = drain->orphaned.count > 0;
     if (!is_last && drain->stranded.count == 0) {
-        (void)cake__operation_say(operation, 0,
-                                  "only nodes without the shard services of node %u can take %s; first start or add a "
-                                  "node with those services, or repeat with --confirm to continue with fewer states",
-                                  operation->request.node_id, cake__phrase_shards(&drain->unserved).text);
+        (void)cake__operation_say(
+            operation, 0,
+            "the nodes that can take over from node %u lack its shard services, or fail to build the "
+            "states of %s; add a node with those services, fix the findings of datacake doctor, "
+            "or repeat with --confirm to continue with fewer states",
+            operation->request.node_id, cake__phrase_shards(&drain->unserved).text);
         return cake__operation_ask_to_confirm(operation);
     }
     char remedy[96] = "start or add a node";

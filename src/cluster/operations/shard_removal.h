@@ -12,7 +12,7 @@ typedef struct cake__shard_drain {
     uint64_t due_ns;              /* The next survey starts at this time. It is 0 before the first survey has ended. */
     cake__shard_tally_t stranded; /* No node can take the place of the draining node in these shards. */
     cake__shard_tally_t orphaned; /* These shards would have no replica at all. */
-    cake__shard_tally_t unserved; /* Only a node without the shard services can take these shards. */
+    cake__shard_tally_t unserved; /* Only a node without working shard services can take these shards. */
     uint16_t full_node;           /* This node would take shards if it were not full. It may be 0. */
     bool has_quotas;              /* One of those shards has a replica count for each data center. */
 } cake__shard_drain_t;

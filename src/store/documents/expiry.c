@@ -340,6 +340,11 @@ static bool is_first_final(const cake_store_t *store)
     return is_first_over(store) && cake__majority_has_reached(store, store->expiry->deadlines[0].at / 2);
 }
 
+bool cake__expiry_lags(const cake_store_t *store, uint64_t lag_ms)
+{
+    return is_first_final(store) && store->expiry->deadlines[0].at / 2 + lag_ms <= cake__expiry_now_ms(store);
+}
+
 /* Applies a bounded number of final expiries. Returns false if more are waiting. */
 static bool run(cake_store_t *store)
 {

@@ -61,6 +61,8 @@ void cake__expiry_run_soon(cake_store_t *store);
 bool cake__expiry_is_reading_key(struct cake__held *keyspace, const cake_id_t *id);
 /* Returns whether such a read concerns a document that a keyspace drop has deleted. */
 bool cake__expiry_is_reading_dropped_key(const struct cake__held *keyspace);
+/* Returns whether a final expiry has been due for this long, and has not been applied yet. */
+bool cake__expiry_lags(const cake_store_t *store, uint64_t lag_ms);
 void cake__expiry_settle(cake_store_t *store); /* makes tombstones of what is over, if that may be dropped now */
 /* Whether the document is over, and no tombstone yet. Quick after cake__expiry_settle. */
 bool cake__expiry_hides(const cake__held_t *keyspace, const cake_record_t *record);

@@ -263,6 +263,11 @@ static void take_result(attempt_t *attempt, int err, cake_slice_t body, bool is_
     add_cause(part, node_id, err, body);
     part->may_repeat |= err == CAKE_EBUSY || err == CAKE_ENOTJOINED || err == CAKE_ECONSISTENCY;
     part->due_ns = 0;
+    if (err == CAKE_ENOTFOUND) { /* The replica does not run the service, and should be asked last. */
+        cake__query_load_t *load = load_of(call->store, attempt->peer);
+        load->mean_ns = HALF_LIFE_MS * CAKE_NS_PER_MS;
+        load->sampled_ns = cake__now_ns(call->store->env);
+    }
     if (is_from_replica && (err == CAKE_EINVAL || err == CAKE_ETOOBIG))
         end_part(call, part);
     if (is_from_replica && err == CAKE_EINVAL && call->results.err == 0) {
@@ -393,9 +398,11 @@ static void name_absent_replicas(const call_t *call, part_t *part)
         add_cause(part, 0, CAKE_ENOTENOUGHNODES, cake__slice_str("no other replica is up"));
 }
 
-/* The next pass skips the replicas that are still working on the request. */
+/* The next pass skips the replicas that are still working on the request. An unsharded keyspace may have more replicas
+ * than one pass can try. */
 static void end_pass(call_t *call, part_t *part)
 {
+    part->may_repeat |= call->sharded == NULL && part->tried_count == CAKE_COUNT_OF(part->tried);
     if (!part->may_repeat && part->epoch == epoch_of(call, part)) {
         part->due_ns = CAKE_NEVER;
         if (!cake__list_is_empty(&part->attempts))

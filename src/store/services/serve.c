@@ -31,13 +31,14 @@ static void refuse(cake_store_t *store, cake__service_request_t *request, int er
     request->reply(request, err, cake__slice_str(cause));
 }
 
+/* A first rebuild should cure a corrupt state, so the caller waits for it. */
 static void refuse_for_state(const cake__service_state_t *state, cake_store_t *store, cake__service_request_t *request)
 {
     if (state != NULL && state->is_stuck)
         refuse(store, request, CAKE_ETIMEDOUT, "%s has not returned for %u seconds",
                cake__service_state_callback(state), CAKE__SERVICE_STUCK_MS / 1000);
-    else if (state != NULL && state->failures > 0)
-        refuse(store, request, CAKE_EIO, "%s", state->failure);
+    else if (state != NULL && (state->failures > 0 || (request->is_probe && cake__service_state_fails_queries(state))))
+        refuse(store, request, state->failures == 1 && state->is_corrupt ? CAKE_EBUSY : CAKE_EIO, "%s", state->failure);
     else if (state != NULL && state->service->is_closing)
         refuse(store, request, CAKE_ECLOSED, "the service is stopping");
     else
@@ -167,6 +168,18 @@ bool cake__service_requests_begin_queries(cake__service_state_t *state)
     return count > 0;
 }
 
+/* An invalid request and an answer that is too large say nothing about the state. */
+static void note_query(cake__service_state_t *state, const cake__service_request_t *request)
+{
+    if (request->err == 0)
+        state->query_failures = 0;
+    if (request->err == 0 || request->err == CAKE_EINVAL || request->err == CAKE_ETOOBIG || state->failures > 0)
+        return;
+    state->query_failures++;
+    state->query_failed_ns = cake__now_ns(state->service->store->env);
+    (void)snprintf(state->failure, sizeof state->failure, "query has failed: %s", request->out.message);
+}
+
 /* The queries that have not run keep their places at the front. */
 void cake__service_requests_end_queries(cake__service_state_t *state)
 {
@@ -182,6 +195,7 @@ void cake__service_requests_end_queries(cake__service_state_t *state)
         }
         if (request->err == CAKE_ECORRUPT && state->phase == CAKE__SERVICE_OPEN)
             cake__service_state_fail(state, request->err, "query has failed: %s", request->out.message);
+        note_query(state, request);
         store->services->counts.answers += request->err == 0;
         if (request->err == 0)
             request->reply(request, 0, cake__buf_slice(&answer));
@@ -246,7 +260,9 @@ void cake__service_request_serve(cake_store_t *store, cake__service_request_t *r
         return;
     }
     if (service == NULL) {
-        note_missing(store, request);
+        if (sharded != NULL ||
+            request->rpc != NULL) /* A node that only calls is a replica of each unsharded keyspace. */
+            note_missing(store, request);
         refuse(store, request, CAKE_ENOTFOUND, "the node does not run the service");
         return;
     }
@@ -255,7 +271,8 @@ void cake__service_request_serve(cake_store_t *store, cake__service_request_t *r
     if (state == NULL || state->copy.shard != shard) {
         cake__service_review_later(service);
         refuse_for_state(NULL, store, request);
-    } else if (!cake__service_state_is_current(state)) {
+    } else if (!cake__service_state_is_current(state) ||
+               (request->is_probe && cake__service_state_fails_queries(state))) {
         refuse_for_state(state, store, request);
     } else if (state->request_count >= REQUESTS_MAX) {
         refuse(store, request, CAKE_EBUSY, "%u requests are already waiting for the state", REQUESTS_MAX);

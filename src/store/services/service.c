@@ -7,8 +7,7 @@
 #include "store/sharding/erase.h"
 #include "store/sharding/poll.h"
 
-#define TICK_MS           250u
-#define FIRST_BATCH_LIMIT 16u
+#define TICK_MS 250u
 
 cake__shard_service_t *cake__service_named(cake_store_t *store, cake_slice_t keyspace, cake_slice_t name)
 {
@@ -184,7 +183,9 @@ static bool has_built_state(cake__service_state_t *state, cake__store_shard_t *s
 /* A new replica of an empty shard needs no session, and so gets its state only in the joint phase. */
 static cake__service_report_t report_services(cake__store_shard_t *shard)
 {
-    cake__service_report_t report = {.has_states = shard->own != 0};
+    const bool is_current = (cake__layout_with(&shard->layout, CAKE__MEMBER_CURRENT) & shard->own) != 0;
+    cake__service_report_t report = {0};
+    bool has_any = false, has_all = shard->own != 0;
     const bool is_empty = !cake__orswot_is_joined(shard->held->set) && shard->layout.phase == CAKE__SHARD_COPYING;
     CAKE__SERVICES_FOR_EACH(service, shard->store)
     {
@@ -192,9 +193,11 @@ static cake__service_report_t report_services(cake__store_shard_t *shard)
             continue;
         report.has_service = true;
         report.declines |= cake__now_ns(shard->store->env) < service->decline_ns;
-        report.has_states &= is_empty || has_built_state(service->states[shard->index], shard);
+        const bool is_built = is_empty || has_built_state(service->states[shard->index], shard);
+        has_any |= is_built;
+        has_all &= is_built;
     }
-    report.has_states &= report.has_service;
+    report.has_states = has_any && (is_current || has_all);
     return report;
 }
 
@@ -213,10 +216,10 @@ static int count_states(void *arg)
         for (unsigned i = 0; i < CAKE__KEYSPACE_SHARDS_MAX; i++) {
             const cake__service_state_t *state = service->states[i];
             if (state != NULL && state->copy.held != NULL)
-                ++*(state->is_stuck                         ? &out->stuck
-                    : state->failures > 0                   ? &out->failed
-                    : cake__service_state_is_current(state) ? &out->current
-                                                            : &out->building);
+                ++*(state->is_stuck                                                   ? &out->stuck
+                    : state->failures > 0 || cake__service_state_fails_queries(state) ? &out->failed
+                    : cake__service_state_is_current(state)                           ? &out->current
+                                                                                      : &out->building);
         }
     }
     return 0;
@@ -293,7 +296,7 @@ static int add_service(void *arg)
     service->spec.keyspace = memcpy(service->keyspace, change->spec.keyspace, strlen(change->spec.keyspace));
     if (service->spec.threads == 0)
         service->spec.threads = env->ops->version >= 9 ? env->ops->usable_cores(env) : 2;
-    service->batch_limit = FIRST_BATCH_LIMIT;
+    service->batch_limit = CAKE__SERVICE_SMALL_BATCH;
     service->review = CAKE_DEFERRED_INIT(review, service);
     cake__lock_init(&service->lock);
     cake__list_init(&service->link);

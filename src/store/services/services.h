@@ -21,7 +21,9 @@
 
 #define CAKE__SERVICE_THREADS_MAX 256u
 #define CAKE__SERVICE_STUCK_MS    10000u /* A callback that runs for this long is *stuck*. */
+#define CAKE__SERVICE_SHOWN_MS    60000u /* A failed request causes a finding for this long. */
 #define CAKE__SERVICE_MESSAGE_MAX 256u
+#define CAKE__SERVICE_SMALL_BATCH 16u /* The first batch has at most this many changes. */
 
 typedef struct cake__shard_service cake__shard_service_t;
 typedef struct cake__service_state cake__service_state_t;
@@ -130,6 +132,7 @@ struct cake__service_state {
     bool has_turn;          /* The state may be built (service->turns). */
     cake__list_t turn_link; /* The state is in service->waiting while it waits for a turn. */
     unsigned failures;      /* The state has failed this often since it was last current. */
+    bool is_corrupt;        /* The latest failure has caused a rebuild. */
     char failure[2 * CAKE__SERVICE_MESSAGE_MAX];
     uint64_t retry_ns;
     cake__service_job_t job;
@@ -142,19 +145,27 @@ struct cake__service_state {
     uint64_t goal, goal_epoch; /* Readiness or a move waits for this ticket, which was issued in this epoch. */
     cake__buf_t queue;
     size_t queue_count;
-    uint64_t queued_ns;    /* The oldest change of the queue has arrived at this time. */
-    size_t single_count;   /* This many changes are applied one at a time, so that the next failure names its key. */
-    cake__buf_t position;  /* This is the latest position of the source from which a watch can resume. */
-    uint64_t fingerprint;  /* The state has stored this fingerprint (from_watch.h). */
-    bool is_batch_due;     /* The next batch must not wait, and may be empty. */
-    bool must_rebuild;     /* The source has started over. */
-    bool is_reconciling;   /* The state may have deleted documents, and its keys are being compared with the copy. */
-    bool is_page_obsolete; /* The reconciliation has started again since the running job began. */
-    cake__buf_t after;     /* The next page of keys follows this key, which ends with a zero byte. */
+    uint64_t queued_ns; /* The oldest change of the queue has arrived at this time. */
+    /* These are the sorted hashes of the keys of a failed batch. Each of those keys ends a batch, so that the next
+     * failure names its key. */
+    uint64_t *suspects;
+    size_t suspect_count;
+    bool has_suspect;       /* The queue has such a key. */
+    uint64_t failed_key;    /* This is the hash of the key that a failure has named last. */
+    uint64_t unreadable_ns; /* The state fails at this time if the reads of its source keep failing, unless it is 0. */
+    cake__buf_t position;   /* This is the latest position of the source from which a watch can resume. */
+    uint64_t fingerprint;   /* The state has stored this fingerprint (from_watch.h). */
+    bool is_batch_due;      /* The next batch must not wait, and may be empty. */
+    bool must_rebuild;      /* The source has started over. */
+    bool is_reconciling;    /* The state may have deleted documents, and its keys are being compared with the copy. */
+    bool is_page_obsolete;  /* The reconciliation has started again since the running job began. */
+    cake__buf_t after;      /* The next page of keys follows this key, which ends with a zero byte. */
 
     /* The members of this group belong to serve.c. */
     cake__list_t requests;
     size_t request_count;
+    unsigned query_failures;  /* This many queries in a row have failed, and `failure` has the latest cause. */
+    uint64_t query_failed_ns; /* The latest query has failed at this time. */
     cake__shared_barrier_t barriers[CAKE_ALL + 1];
 };
 
@@ -176,6 +187,8 @@ struct cake__shard_service {
     uint64_t decline_ns; /* Until this time, the planner moves shards with states here only to repair them. */
     char decline_cause[2 * CAKE__SERVICE_MESSAGE_MAX];
     size_t batch_limit; /* A batch has at most this many changes, so that `apply` returns soon. */
+    uint64_t fixed_ms;  /* `apply` needs about this time for a small batch. */
+    bool lacks_thread;  /* The latest attempt to start a worker has failed. */
     unsigned state_count;
     unsigned turns;       /* This many states have a turn. The limit bounds the memory of builds. */
     cake__list_t waiting; /* These states wait for a turn. */
@@ -220,10 +233,17 @@ static inline bool cake__service_state_is_current(const cake__service_state_t *s
     return state != NULL && state->tickets.applied != 0 && !state->is_stuck;
 }
 
+/* Such a state still gets requests, because only an answer shows that it works again. */
+static inline bool cake__service_state_fails_queries(const cake__service_state_t *state)
+{
+    return state->query_failures >= 3 &&
+           cake__now_ns(state->service->store->env) - state->query_failed_ns < CAKE__SERVICE_SHOWN_MS * CAKE_NS_PER_MS;
+}
+
 /* The state of a new replica is current before its move has ended, but answers no request until then. */
 static inline bool cake__service_state_is_serving(const cake__service_state_t *state)
 {
-    return cake__service_state_is_current(state) &&
+    return cake__service_state_is_current(state) && !cake__service_state_fails_queries(state) &&
            (state->copy.shard == NULL || cake__shard_is_local(state->copy.shard));
 }
 
@@ -285,7 +305,9 @@ bool cake__updates_have_caught_up(cake__service_state_t *state);
 bool cake__updates_begin_apply(cake__service_state_t *state);
 bool cake__updates_begin_keys(cake__service_state_t *state);
 void cake__updates_end_apply(cake__service_state_t *state);
+void cake__updates_fail_apply(cake__service_state_t *state);
 void cake__updates_end_keys(cake__service_state_t *state);
+void cake__updates_forget_suspects(cake__service_state_t *state);
 
 /* Decodes the next change of a queue. Any thread may call this function. */
 cake_change_t cake__updates_read_change(const cake__shard_service_t *service, cake__reader_t *reader);

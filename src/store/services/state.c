@@ -97,6 +97,7 @@ void cake__service_state_fail(cake__service_state_t *state, int err, const char 
     const uint64_t delay_ms =
         cake__min_u64((uint64_t)RETRY_MIN_MS << cake__min_u64(state->failures++, 16), RETRY_MAX_MS);
     state->retry_ns = cake__deadline_ns(state->service->store->env, delay_ms);
+    state->is_corrupt = rebuilds;
     state->must_drop |= rebuilds;
     state->service->store->services->counts.rebuilds += rebuilds;
     decline_moves(state);
@@ -155,7 +156,7 @@ static void fail_job(cake__service_state_t *state)
         (void)snprintf(key + len, sizeof key - len, at < bytes.len ? "...\"" : "\"");
     }
     if (job->kind == CAKE__JOB_APPLY)
-        state->single_count = cake__max_u64(state->single_count, job->count);
+        cake__updates_fail_apply(state);
     state->must_drop |= job->kind == CAKE__JOB_DROP;
     state->is_dropped = false;
     cake__service_state_fail(state, job->err, "%s has failed%s: %s", callback_names[job->kind], key, job->out.message);
@@ -231,6 +232,7 @@ static void free_state(cake__service_state_t *state)
     cake_env_t *env = service->store->env;
     CAKE_ASSERT(state->source == NULL && state->request_count == 0);
     end_turn(state);
+    cake__updates_forget_suspects(state);
     env->ops->defer_cancel(env, &state->advance);
     env->ops->timer_cancel(env, &state->timer);
     *(service->leftovers == state ? &service->leftovers : &service->states[state->index]) = NULL;
@@ -239,19 +241,20 @@ static void free_state(cake__service_state_t *state)
     cake__free(service->store->alloc, state);
 }
 
-/* A service that is closing skips its drops. Its next start finds the same reasons again. */
+/* A drop waits neither for a retry nor for the next start, which might not notice that the state is corrupt. */
 static void advance_closed(cake__service_state_t *state)
 {
     cake__shard_service_t *service = state->service;
     cake_env_t *env = service->store->env;
-    if (service->is_closing || (state->copy.held == NULL && !state->must_drop)) {
-        if (!cake__service_requests_have_barriers(state))
-            free_state(state);
-    } else if (cake__now_ns(env) < state->retry_ns) {
-        env->ops->timer_arm(env, &state->timer, state->retry_ns);
-    } else if (state->must_drop) {
+    const bool must_wait = service->is_closing || cake__now_ns(env) < state->retry_ns;
+    if (state->must_drop && !(must_wait && state->job.kind == CAKE__JOB_DROP && state->job.err != 0)) {
         state->must_drop = false;
         submit(state, CAKE__JOB_DROP);
+    } else if (service->is_closing || (state->copy.held == NULL && !state->must_drop)) {
+        if (!cake__service_requests_have_barriers(state))
+            free_state(state);
+    } else if (must_wait) {
+        env->ops->timer_arm(env, &state->timer, state->retry_ns);
     } else if (state->has_turn) {
         submit(state, CAKE__JOB_OPEN);
     } else if (!cake__list_is_linked(&state->turn_link)) {
@@ -270,6 +273,7 @@ static void advance(void *arg)
     if (cake__service_state_is_current(state) && state->failures > 0) {
         log_state(state, CAKE_LOG_INFO, "the state works again", "");
         state->failures = 0;
+        cake__updates_forget_suspects(state);
     }
     if (state->has_turn && cake__service_state_is_current(state))
         end_turn(state);

@@ -7,6 +7,11 @@
  *
  * A source that may have missed deletes continues if the service lists its keys. The state is then *reconciled*: each
  * of its keys that the copy lacks is deleted. The position records that until the end, so a crash repeats the work. */
+#include <stdlib.h>
+
+#include "base/random.h"
+#include "base/sort.h"
+#include "store/documents/expiry.h"
 #include "store/documents/keyspace.h"
 #include "store/services/services.h"
 #include "store/watching/from_watch.h"
@@ -17,7 +22,9 @@
 #define ALL_QUEUE_BYTES (64u << 20) /* The queues of all shards of a keyspace have at most this size together. */
 #define LINGER_MS       100u        /* A change waits this long for others, unless a request needs it. */
 #define BATCH_LIMIT_MAX 65536u
-#define BATCH_MS        200u /* The limit of a batch adapts so that `apply` needs about this time. */
+#define BATCH_MS        150u  /* The limit of a batch adapts so that `apply` needs at least this time. */
+#define UNREADABLE_MS   5000u /* A state fails if its source has not been able to read for this long. */
+#define EXPIRY_LAG_MS   500u  /* A state is not ready while an expiry has been due for this long. */
 
 enum { IS_DELETE = 1, IS_EXPIRED = 2 };
 
@@ -33,9 +40,25 @@ static size_t queue_limit(const cake__service_state_t *state)
 /* Returns how many more changes the queue accepts. */
 static size_t room_of(const cake__service_state_t *state)
 {
-    const size_t limit = state->single_count > 0 ? 1 : state->service->batch_limit;
+    const size_t limit = state->has_suspect ? 0 : state->service->batch_limit;
     const bool is_full = state->queue.len >= queue_limit(state) || state->queue.err != 0 || state->queue_count >= limit;
     return is_full || state->must_rebuild ? 0 : limit - state->queue_count;
+}
+
+static uint64_t hash_of(cake_slice_t key)
+{
+    return cake__hash_bytes(key.data, key.len);
+}
+
+static int compare_hashes(const void *left, const void *right)
+{
+    return (*(const uint64_t *)left > *(const uint64_t *)right) - (*(const uint64_t *)left < *(const uint64_t *)right);
+}
+
+static bool is_suspect(const cake__service_state_t *state, cake_slice_t key)
+{
+    return state->suspect_count > 0 && bsearch(&(uint64_t){hash_of(key)}, state->suspects, state->suspect_count,
+                                               sizeof *state->suspects, compare_hashes) != NULL;
 }
 
 static void enqueue(cake__service_state_t *state, const cake_change_t *change)
@@ -43,6 +66,7 @@ static void enqueue(cake__service_state_t *state, const cake_change_t *change)
     cake__buf_t *queue = &state->queue;
     if (state->queue_count++ == 0)
         state->queued_ns = cake__now_ns(state->service->store->env);
+    state->has_suspect |= is_suspect(state, change->key);
     cake__put_u8(queue, (uint8_t)((change->is_delete ? IS_DELETE : 0) | (change->is_expired ? IS_EXPIRED : 0)));
     cake__put_u64(queue, change->timestamp);
     cake__put_varint(queue, change->expires_ms);
@@ -139,8 +163,8 @@ void cake__updates_stop(cake__service_state_t *state)
     if (state->copy.shard != NULL)
         cake__shard_unpin(state->copy.shard);
     state->tickets = (cake__service_tickets_t){0};
-    state->goal = state->queue_count = 0;
-    state->is_batch_due = state->must_rebuild = state->is_reconciling = false;
+    state->goal = state->queue_count = state->unreadable_ns = 0;
+    state->has_suspect = state->is_batch_due = state->must_rebuild = state->is_reconciling = false;
     cake__buf_free(&state->queue);
     cake__buf_free(&state->position);
     cake__buf_free(&state->after);
@@ -180,6 +204,13 @@ bool cake__updates_have_caught_up(cake__service_state_t *state)
     return cake__service_state_is_current(state) && state->tickets.applied >= state->goal;
 }
 
+/* After a start, the store still has to apply the expiries of its downtime. */
+static bool awaits_expiries(const cake__service_state_t *state)
+{
+    return state->tickets.reported < cake__max_u64(state->goal, 1) && state->copy.held->has_deadlines &&
+           cake__expiry_lags(state->service->store, EXPIRY_LAG_MS);
+}
+
 /* The watch keeps its mark until it has passed it. A mark that moved with every new ticket might never be reached. */
 void cake__updates_advance(cake__service_state_t *state)
 {
@@ -194,7 +225,7 @@ void cake__updates_advance(cake__service_state_t *state)
             cake__from_watch_mark(state->source);
             tickets->marked = tickets->issued;
         }
-        if (!cake__from_watch_has_passed_mark(state->source) || state->is_reconciling)
+        if (!cake__from_watch_has_passed_mark(state->source) || state->is_reconciling || awaits_expiries(state))
             break;
         tickets->reported = tickets->marked;
     }
@@ -204,9 +235,28 @@ void cake__updates_advance(cake__service_state_t *state)
                 tickets->reported >= tickets->applied);
 }
 
+/* The source retries a failed read forever, while the state would keep its turn and count as being built. */
+static bool is_unreadable(cake__service_state_t *state)
+{
+    const cake__from_watch_t *source = state->source;
+    cake_env_t *env = state->service->store->env;
+    if (source->is_fetching)
+        return false;
+    if (source->result == 0 || source->state != CAKE__WATCH_BEHIND)
+        state->unreadable_ns = 0;
+    else if (state->unreadable_ns == 0)
+        state->unreadable_ns = cake__deadline_ns(env, UNREADABLE_MS);
+    return state->unreadable_ns != 0 && cake__now_ns(env) >= state->unreadable_ns;
+}
+
 /* A stored fingerprint spares the next start a reconciliation or a rebuild, if no document expires meanwhile. */
 void cake__updates_tick(cake__service_state_t *state)
 {
+    if (is_unreadable(state)) {
+        cake__service_state_fail(state, CAKE_EIO, "the node cannot read the documents of the shard: %s",
+                                 cake_strerror(state->source->result));
+        return;
+    }
     const uint64_t fingerprint = state->is_reconciling ? 0 : cake__from_watch_fingerprint(state->source);
     state->is_batch_due |= fingerprint != 0 && fingerprint != state->fingerprint;
     if (state->is_batch_due || state->tickets.reported < state->tickets.issued)
@@ -254,20 +304,24 @@ bool cake__updates_begin_apply(cake__service_state_t *state)
     job->count = state->queue_count;
     state->queue = (cake__buf_t){.alloc = job->input.alloc};
     state->queue_count = 0;
-    state->is_batch_due = false;
+    state->has_suspect = state->is_batch_due = false;
     state->tickets.sealed = state->tickets.reported;
     grant_credit(state);
     return true;
 }
 
-/* The same batch takes a millisecond in one service and a minute in another, where it would count as stuck. */
+/* The same batch takes a millisecond in one service and a minute in another, where it would count as stuck. Small
+ * batches show the fixed cost of `apply`, such as a commit, which larger batches must amortize. */
 static void adapt_limit(cake__shard_service_t *service, const cake__service_job_t *job)
 {
     const uint64_t elapsed_ms = job->elapsed_ns / CAKE_NS_PER_MS;
-    if (elapsed_ms > 2 * BATCH_MS && job->count > 0)
+    if (job->count <= CAKE__SERVICE_SMALL_BATCH)
+        service->fixed_ms = (service->fixed_ms + elapsed_ms) / 2;
+    const uint64_t aim_ms = cake__min_u64(BATCH_MS + 4 * service->fixed_ms, CAKE__SERVICE_STUCK_MS / 3);
+    if (elapsed_ms > 2 * aim_ms)
         service->batch_limit =
-            cake__max_u64(cake__max_u64(job->count * BATCH_MS / elapsed_ms, service->batch_limit / 4), 1);
-    else if (elapsed_ms < BATCH_MS / 2 && 2 * job->count > service->batch_limit)
+            cake__max_u64(cake__max_u64(job->count * aim_ms / elapsed_ms, service->batch_limit / 4), 1);
+    else if (elapsed_ms < aim_ms && 2 * job->count > service->batch_limit)
         service->batch_limit = cake__min_u64(2 * service->batch_limit, BATCH_LIMIT_MAX);
 }
 
@@ -275,9 +329,38 @@ void cake__updates_end_apply(cake__service_state_t *state)
 {
     const cake__service_job_t *job = &state->job;
     state->tickets.applied = state->tickets.sealed;
-    state->single_count -= cake__min_u64(state->single_count, job->count);
     state->service->store->services->counts.changes += job->count;
-    adapt_limit(state->service, job);
+    if (job->count > 0)
+        adapt_limit(state->service, job);
+}
+
+/* A state in memory starts over after a failure, so only the keys identify the changes of the failed batch. A failure at
+ * another key than before shows progress, and shortens the delay of the retry. */
+void cake__updates_fail_apply(cake__service_state_t *state)
+{
+    const cake__service_job_t *job = &state->job;
+    const cake_alloc_t *alloc = state->service->store->alloc;
+    cake__reader_t reader = cake__reader(job->input.data, job->input.len);
+    if (job->count == 1) {
+        const uint64_t key = hash_of(cake__updates_read_change(state->service, &reader).key);
+        state->failures = key == state->failed_key ? state->failures : cake__min_u64(state->failures, 1);
+        state->failed_key = key;
+    }
+    if (job->count <= 1)
+        return;
+    cake__updates_forget_suspects(state);
+    if ((state->suspects = cake__malloc(alloc, job->count * sizeof *state->suspects)) == NULL)
+        return;
+    while (state->suspect_count < job->count)
+        state->suspects[state->suspect_count++] = hash_of(cake__updates_read_change(state->service, &reader).key);
+    cake__sort(state->suspects, state->suspect_count, sizeof *state->suspects, compare_hashes);
+}
+
+void cake__updates_forget_suspects(cake__service_state_t *state)
+{
+    cake__free(state->service->store->alloc, state->suspects);
+    state->suspects = NULL;
+    state->suspect_count = 0;
 }
 
 /* ---- Reconciliation ---------------------------------------------------------------------------------------------- */

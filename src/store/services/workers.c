@@ -51,7 +51,12 @@ void cake__service_wake_workers(cake__shard_service_t *service)
     while (worker->is_busy)
         worker++;
     if (worker->lane == NULL) {
-        if (env->ops->lane_open(env, "cake-service", &worker->lane) != 0)
+        const int err = env->ops->lane_open(env, "cake-service", &worker->lane);
+        if (err != 0 && !service->lacks_thread)
+            cake__log(service->store->log, CAKE_LOG_WARN, "service %s cannot start a thread, and keeps trying: %s",
+                      service->name, cake_strerror(err));
+        service->lacks_thread = err != 0;
+        if (err != 0)
             return;
         worker->service = service;
         service->worker_count++;

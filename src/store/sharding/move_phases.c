@@ -96,6 +96,15 @@ static bool replaces_states(const cake__placement_t *placement, const cake__layo
            cake__members_count(current) >= cake__members_count(intended(layout));
 }
 
+/* Returns whether an operator has confirmed the drain of a member, and so accepts that the shard loses its states. */
+static bool may_lose_states(const cake__placement_t *placement, const cake__layout_t *layout)
+{
+    bool is_confirmed = false;
+    for (unsigned i = 0; i < layout->count; i++)
+        is_confirmed |= host_at(placement, layout, i)->intent == CAKE__HOST_MAY_END;
+    return is_confirmed;
+}
+
 static bool advance_move(const cake__placement_t *placement, cake__layout_t *layout)
 {
     cake__members_t caught_up = 0;
@@ -103,8 +112,9 @@ static bool advance_move(const cake__placement_t *placement, cake__layout_t *lay
     const cake__members_t builders = replaces_states(placement, layout) ? newcomers(layout) : 0;
     for (unsigned i = 0; i < layout->count; i++) {
         const cake__copy_report_t *copy = copy_at(placement, layout, i);
-        const bool is_building =
-            cake__members_have(builders, i) && copy != NULL && copy->services.has_service && !copy->services.has_states;
+        const bool is_building = cake__members_have(builders, i) && copy != NULL && copy->services.has_service &&
+                                 !copy->services.has_states &&
+                                 !(copy->services.declines && may_lose_states(placement, layout));
         caught_up |= copy != NULL && copy->is_caught_up && !is_building ? 1u << i : 0;
         if ((is_building && copy->services.declines) ||
             (cake__members_have(newcomers(layout), i) && is_unfit(layout, host_at(placement, layout, i)))) {

@@ -115,7 +115,7 @@ typedef struct cake__shard_listener {
 typedef struct cake__service_report {
     bool has_service; /* The node runs a service on the keyspace. */
     bool declines;    /* A state has recently failed during a move to the node. */
-    bool has_states;  /* All services have built their states of the shard. */
+    bool has_states;  /* A current replica has a working state, or a new replica has built all its states. */
 } cake__service_report_t;
 
 /* This struct is the state of sharding in one store. */

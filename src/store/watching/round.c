@@ -27,10 +27,29 @@ void cake__round_free(cake__round_t *round, const cake_alloc_t *alloc)
     cake__context_free(&round->seen);
     cake__summary_free(&round->target);
     cake__free(alloc, round->records);
+    cake__free(alloc, round->replaced);
 }
 
-void cake__round_end(cake__round_t *round)
+/* The next record of the document is beyond the target, so a round keeps at most one record for each document. */
+void cake__round_keep(cake__round_t *round, const cake_record_t *record, const cake_alloc_t *alloc)
 {
+    if (!cake__context_contains(&round->target.context, record->dot) ||
+        cake__context_contains(&round->seen, record->dot) || cake__by_stamp(record, &round->told) <= 0)
+        return;
+    cake_record_t *replaced =
+        cake__grow(alloc, round->replaced, round->replaced_count, &round->replaced_capacity, sizeof *replaced);
+    round->has_overwrites |= replaced == NULL;
+    if (replaced == NULL)
+        return;
+    round->replaced = replaced;
+    replaced[round->replaced_count++] = *record;
+}
+
+void cake__round_end(cake__round_t *round, const cake_alloc_t *alloc)
+{
+    cake__free(alloc, round->replaced);
+    round->replaced = NULL;
+    round->replaced_count = round->replaced_capacity = 0;
     round->has_target = round->has_old_tombstones = round->is_gathered = false;
     round->has_overwrites = round->has_gaps = round->has_later_dots = false;
     round->told = (cake_record_t){0};
@@ -114,6 +133,25 @@ static int make_room(cake__round_t *round, const cake_alloc_t *alloc)
     return 0;
 }
 
+static bool is_late(const cake__round_t *round, const cake_record_t *record)
+{
+    return round->is_cut && cake__by_stamp(record, &round->records[CAKE__ROUND_RECORDS - 1]) > 0;
+}
+
+/* Returns 0 or CAKE_ENOMEM. */
+static int gather_replaced(cake__round_t *round, const cake_alloc_t *alloc)
+{
+    for (size_t i = round->replaced_count; i-- > 0;) {
+        if (make_room(round, alloc) != 0)
+            return CAKE_ENOMEM;
+        if (cake__by_stamp(&round->replaced[i], &round->told) <= 0)
+            round->replaced[i] = round->replaced[--round->replaced_count];
+        else if (!is_late(round, &round->replaced[i]))
+            round->records[round->count++] = round->replaced[i];
+    }
+    return 0;
+}
+
 /* Adds what the round needs of one actor, from that seq on. Returns 0 or CAKE_ENOMEM. */
 static int gather_actor(const cake_orswot_t *set, cake__round_t *round, const cake_alloc_t *alloc, uint64_t index,
                         uint64_t actor, uint64_t seq)
@@ -127,8 +165,7 @@ static int gather_actor(const cake_orswot_t *set, cake__round_t *round, const ca
         size_t count = cake__orswot_unseen(set, &round->seen, &cursor, records, GATHER_RECORDS);
         for (size_t i = 0; i < count; i++) {
             const cake_record_t record = records[i];
-            bool is_late = round->is_cut && cake__by_stamp(&record, &round->records[CAKE__ROUND_RECORDS - 1]) > 0;
-            if (record.dot.actor != actor || record.dot.seq > last || is_late)
+            if (record.dot.actor != actor || record.dot.seq > last || is_late(round, &record))
                 return 0;
             if (cake__context_contains(&round->target.context, record.dot) && cake__by_stamp(&record, &round->told) > 0)
                 round->records[round->count++] = record;
@@ -156,6 +193,10 @@ int cake__round_gather(cake__round_t *round, cake_orswot_t *set, const cake_allo
             return CAKE_ENOMEM;
         }
         cursor = (cake_orswot_cursor_t){{index + 1, 0}};
+    }
+    if (gather_replaced(round, alloc) != 0) {
+        round->count = 0;
+        return CAKE_ENOMEM;
     }
     cut_round(round);
     round->is_gathered = true;

@@ -68,7 +68,7 @@ void cake__from_watch_free(cake__from_watch_t *watch)
 
 static void end_round(cake__from_watch_t *watch)
 {
-    cake__round_end(&watch->round);
+    cake__round_end(&watch->round, watch->keyspace->store->alloc);
     watch->dropped_hash = 0;
     watch->fetch_count = 0;
 }
@@ -578,6 +578,19 @@ static bool takes_commit(const cake__from_watch_t *watch, const cake__staged_t *
     return count <= watch->credit && bytes <= watch->owner.bytes;
 }
 
+/* A round that is gathered again no longer finds the replaced records in the set, and would always have gaps. */
+static void note_overwrites(cake__from_watch_t *watch, const cake__staged_t *puts, size_t count)
+{
+    const bool keeps_records = cake__from_watch_must_close_gaps(watch);
+    for (size_t i = 0; i < count && watch->round.has_target && !watch->round.has_overwrites; i++) {
+        cake_record_t record;
+        if (!keeps_records)
+            watch->round.has_overwrites = !puts[i].is_new;
+        else if (cake_orswot_get(watch->keyspace->set, &puts[i].record.id, &record))
+            cake__round_keep(&watch->round, &record, watch->keyspace->store->alloc);
+    }
+}
+
 void cake__watches_commit(cake__held_t *keyspace)
 {
     const cake_alloc_t *alloc = keyspace->store->alloc;
@@ -587,9 +600,7 @@ void cake__watches_commit(cake__held_t *keyspace)
         return;
     const cake__staged_t *puts = cake__change_puts(keyspace->change, &put_count);
     const cake__staged_t **told = cake__malloc(alloc, put_count * sizeof(const cake__staged_t *));
-    bool overwrites = false;
     for (size_t i = 0; i < put_count; i++) {
-        overwrites |= !puts[i].is_new;
         if (told != NULL && cake__is_to_tell(&puts[i]))
             told[count++] = &puts[i];
     }
@@ -606,7 +617,7 @@ void cake__watches_commit(cake__held_t *keyspace)
         else
             cake__from_watch_wake(watch);
         watch->is_lost |= is_killing;
-        watch->round.has_overwrites |= overwrites && watch->round.has_target;
+        note_overwrites(watch, puts, put_count);
         if (watch->is_stopped && !watch->is_fetching)
             cake__from_watch_free(watch);
     }
