@@ -7,7 +7,8 @@
  *                    place
  *   DIR/store/       the storage
  *   DIR/restored-store/
- *                    the store of a restore, until a start has loaded it into a custom backend
+ *                    the store of a restore, until a start with a custom backend has succeeded
+ *   DIR/loaded       an empty file, which says that the custom backend has received all rows of that store
  *   DIR/registers/   that of the registers, and the file that tells it from a copy (place.h)
  *   DIR/wal/         the write-ahead log of the Raft groups, with its own file "place"
  *   DIR/snapshots/   the snapshots of those groups
@@ -43,6 +44,7 @@
 #define CAKE__DATADIR_STRONG            "strong"
 #define CAKE__DATADIR_DIVERGED          "diverged"
 #define CAKE__DATADIR_RESTORED_STORE    "restored-store"
+#define CAKE__DATADIR_LOADED            "loaded"
 #define CAKE__DATADIR_STAGING           "staging"
 #define CAKE__DATADIR_STAGING_MAX       (CAKE__DATADIR_PATH_MAX + 32)
 #define CAKE__DATADIR_DRAFT_SUFFIX      ".new"

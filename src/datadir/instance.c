@@ -171,14 +171,16 @@ static int record_consistent_dbs(const cake__instance_t *instance, cake_storage_
     return err;
 }
 
-/* The restored store loses its name durably before the node starts, or a later start would load it a second time. */
+/* The file "loaded" exists only while no load is incomplete, so a start never accepts a part of the rows. */
 static int load_restored_store(cake__instance_t *instance, cake_storage_t *storage)
 {
     const char *dir = instance->directory.path;
-    char path[CAKE__DATADIR_PATH_MAX + 32], loaded[sizeof path + 8];
+    char path[CAKE__DATADIR_PATH_MAX + 32];
     cake_storage_t *restored = NULL;
+    snprintf(path, sizeof path, "%s/" CAKE__DATADIR_LOADED, dir);
+    if ((remove(path) != 0 && errno != ENOENT) || cake__dir_sync(dir) != 0)
+        return CAKE__REFUSE(&instance->log, CAKE_EIO, "cannot remove %s: %s", path, strerror(errno));
     snprintf(path, sizeof path, "%s/" CAKE__DATADIR_RESTORED_STORE, dir);
-    snprintf(loaded, sizeof loaded, "%s.old", path);
     int err = cake__open_backend((cake__backend_options_t){"sqlite", .log = &instance->log}, path, &restored);
     if (err == 0 && restored->ops->lanes(restored) > storage->ops->lanes(storage))
         err = CAKE__REFUSE(&instance->log, CAKE_ECONFLICT, "the backup in %s needs a backend with at least %u lanes",
@@ -187,11 +189,38 @@ static int load_restored_store(cake__instance_t *instance, cake_storage_t *stora
         cake__log(&instance->log, CAKE_LOG_ERROR,
                   "%s has a restored backup, but the backend has rows; start the node with an empty backend", dir);
     cake_storage_close(restored);
-    if (err == 0 && (rename(path, loaded) != 0 || cake__dir_sync(dir) != 0))
-        err = CAKE__REFUSE(&instance->log, CAKE_EIO, "cannot rename %s: %s", path, strerror(errno));
-    if (err == 0)
-        cake__datadir_remove_tree(loaded);
-    return err;
+    return err != 0 ? err : cake__datadir_write_file(dir, CAKE__DATADIR_LOADED, "");
+}
+
+/* An emptied backend receives the restored store again. If that store is gone, the start fails instead. */
+static int provide_restored_rows(cake__instance_t *instance, cake_storage_t *storage)
+{
+    const char *dir = instance->directory.path;
+    const bool is_loaded = cake__datadir_has(dir, CAKE__DATADIR_LOADED);
+    const int err = is_loaded ? cake__check_empty(storage) : 0;
+    if (err != 0)
+        return err == CAKE_ECONFLICT ? 0 : err;
+    if (cake__datadir_has(dir, CAKE__DATADIR_RESTORED_STORE))
+        return load_restored_store(instance, storage);
+    return !is_loaded ? 0
+                      : CAKE__REFUSE(&instance->log, CAKE_ECONFLICT,
+                                     "the backend is empty, but an earlier start has loaded a backup; use the backend "
+                                     "of that start, restore again, or delete %s/" CAKE__DATADIR_LOADED
+                                     " to start without rows",
+                                     dir);
+}
+
+/* The restored store loses its name durably before the node serves its peers, because its rows then become outdated. */
+static int remove_restored_store(cake__instance_t *instance)
+{
+    const char *dir = instance->directory.path;
+    char path[CAKE__DATADIR_PATH_MAX + 32], old[sizeof path + 8];
+    snprintf(path, sizeof path, "%s/" CAKE__DATADIR_RESTORED_STORE, dir);
+    snprintf(old, sizeof old, "%s.old", path);
+    if (cake__datadir_has(dir, CAKE__DATADIR_RESTORED_STORE) && (rename(path, old) != 0 || cake__dir_sync(dir) != 0))
+        return CAKE__REFUSE(&instance->log, CAKE_EIO, "cannot rename %s: %s", path, strerror(errno));
+    cake__datadir_remove_tree(old);
+    return 0;
 }
 
 /* The store enforces the limit of an in-memory backend only if it has that backend without a wrapper. */
@@ -202,8 +231,7 @@ static int open_custom_store(cake_storage_t **storage, void *arg)
     int err = opening->options.open_store(storage, opening->options.arg);
     if (err != 0 || *storage == NULL || !instance->has_directory)
         return err;
-    if (cake__datadir_has(instance->directory.path, CAKE__DATADIR_RESTORED_STORE))
-        err = load_restored_store(instance, *storage);
+    err = provide_restored_rows(instance, *storage);
     if (err == 0 && cake__memory_limit(*storage) == 0 && (err = cake__share_backend(storage)) == 0)
         instance->custom_store = *storage;
     return err;
@@ -328,6 +356,8 @@ static int open_parts(opening_t *opening)
     err = err != 0 ? err : follow_settings(opening);
     err = err != 0 ? err : prepare(opening);
     err = err != 0 ? err : open_endpoint(opening);
+    if (err == 0 && instance->has_directory && opening->options.open_store != NULL)
+        err = explain(opening, "store", remove_restored_store(instance));
     return err != 0 ? err : explain(opening, "store", cake__cluster_admit_peers(instance->parts.node));
 }
 

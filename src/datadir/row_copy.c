@@ -302,13 +302,17 @@ static int refuse_meta(void *arg, cake_slice_t name, cake_slice_t value)
     return CAKE_ECONFLICT;
 }
 
+int cake__check_empty(cake_storage_t *storage)
+{
+    const int err = storage->ops->keyspaces(storage, refuse_keyspace, NULL);
+    return err != 0 ? err : storage->ops->metas(storage, 0, cake_slice_str(""), refuse_meta, NULL);
+}
+
 int cake__copy_rows(cake_storage_t *from, cake_storage_t *to)
 {
     const bool is_shared = from->ops->write == shared_write;
     CAKE_ASSERT(from->ops->lanes(from) <= to->ops->lanes(to));
-    int err = to->ops->keyspaces(to, refuse_keyspace, NULL);
-    if (err == 0)
-        err = to->ops->metas(to, 0, cake_slice_str(""), refuse_meta, NULL);
+    int err = cake__check_empty(to);
     if (err != 0 || (!is_shared && (err = cake__share_backend(&from)) != 0))
         return err;
     err = copy_shared(SHARED(from), to);

@@ -17,6 +17,9 @@
 /* Replaces *storage with a shared backend, which owns the original one. Returns 0 or CAKE_ENOMEM. */
 int cake__share_backend(cake_storage_t **storage);
 
+/* Returns 0 if the backend is empty, CAKE_ECONFLICT if it is not, or an error of the backend. */
+int cake__check_empty(cake_storage_t *storage);
+
 /* Copies `from`, which must be shared or unused, into `to`, which must have at least as many lanes. The call blocks.
  * Returns 0, CAKE_ECONFLICT if `to` is not empty, CAKE_EBUSY if another copy is running or the store has outrun this
  * copy, or an error of a backend. */

@@ -86,7 +86,13 @@ static void a_copy_has_the_writes_that_arrive_meanwhile(void **state)
 typedef struct {
     const char *path;
     unsigned lanes;
+    int late_err; /* The start fails with this error after all parts have opened. */
 } custom_t;
+
+static int prepare(cake_instance_t *instance, void *custom)
+{
+    return ((const custom_t *)custom)->late_err;
+}
 
 static int open_custom(cake_storage_t **storage, void *arg)
 {
@@ -98,8 +104,12 @@ static int open_custom(cake_storage_t **storage, void *arg)
 static int open_node(const char *path, custom_t custom, cake_instance_t **instance)
 {
     const cake_node_config_t node = {.size = sizeof node, .node_id = 7, .listen_addr = "127.0.0.1:0"};
-    const cake_instance_options_t options = {
-        .size = sizeof options, .path = path, .node = &node, .open_store = open_custom, .arg = &custom};
+    const cake_instance_options_t options = {.size = sizeof options,
+                                             .path = path,
+                                             .node = &node,
+                                             .open_store = custom.path != NULL ? open_custom : NULL,
+                                             .prepare = prepare,
+                                             .arg = &custom};
     const int err = cake_instance_open(&options, instance, NULL);
     return err != 0 ? err : cake_store_wait_for((*instance)->store, NULL, 0, 120000);
 }
@@ -168,6 +178,50 @@ static void a_backup_restores_into_a_custom_backend(void **state)
     cake_storage_close(storage);
 }
 
+static void back_up_and_restore(void)
+{
+    cake_instance_job_t job = {.size = sizeof job, .backup = "backup"};
+    cake_instance_t *instance;
+    assert_int_equal(open_node("data", (custom_t){"rows", 2}, &instance), 0);
+    put_everywhere(instance, "before");
+    assert_int_equal(cake_instance_backup(instance, &job, NULL), 0);
+    assert_int_equal(cake_instance_close(instance), 0);
+    assert_int_equal(cake_instance_restore("restored", &job, NULL), 0);
+}
+
+static void expect_restored_rows(custom_t custom)
+{
+    cake_instance_t *instance;
+    cake_doc_t *doc;
+    assert_int_equal(open_node("restored", custom, &instance), 0);
+    assert_int_equal(cake_store_get(instance->store, "f", cake_key_str("before"), &doc), 0);
+    cake_doc_free(doc);
+    assert_int_equal(cake_instance_close(instance), 0);
+    assert_false(cake__datadir_has("restored", CAKE__DATADIR_RESTORED_STORE));
+}
+
+static void an_emptied_backend_never_loses_a_restore(void **state)
+{
+    cake_instance_t *instance;
+    back_up_and_restore();
+    assert_int_equal(open_node("restored", (custom_t){"first", 2, CAKE_EBUSY}, &instance), CAKE_EBUSY);
+    assert_int_equal(open_node("restored", (custom_t){"second", 2, CAKE_EBUSY}, &instance), CAKE_EBUSY);
+    expect_restored_rows((custom_t){"second", 2});
+    assert_int_equal(open_node("restored", (custom_t){"third", 2}, &instance), CAKE_ECONFLICT);
+    expect_restored_rows((custom_t){"second", 2});
+}
+
+/* The narrow backend ends the second load, as a crash would. The backend "rows" stands for the result of that crash. */
+static void an_interrupted_second_load_is_not_accepted(void **state)
+{
+    cake_instance_t *instance;
+    back_up_and_restore();
+    assert_int_equal(open_node("restored", (custom_t){"first", 2, CAKE_EBUSY}, &instance), CAKE_EBUSY);
+    assert_int_equal(open_node("restored", (custom_t){"narrow", 1}, &instance), CAKE_ECONFLICT);
+    assert_int_equal(open_node("restored", (custom_t){"rows", 2}, &instance), CAKE_ECONFLICT);
+    expect_restored_rows((custom_t){"second", 2});
+}
+
 static void a_directory_that_has_run_keeps_its_backend(void **state)
 {
     const cake_node_config_t node = {.size = sizeof node, .node_id = 7, .listen_addr = "127.0.0.1:0"};
@@ -182,8 +236,8 @@ static void a_directory_that_has_run_keeps_its_backend(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        IN_SCRATCH(a_copy_has_the_writes_that_arrive_meanwhile),
-        IN_SCRATCH(a_backup_restores_into_a_custom_backend),
+        IN_SCRATCH(a_copy_has_the_writes_that_arrive_meanwhile), IN_SCRATCH(a_backup_restores_into_a_custom_backend),
+        IN_SCRATCH(an_emptied_backend_never_loses_a_restore),    IN_SCRATCH(an_interrupted_second_load_is_not_accepted),
         IN_SCRATCH(a_directory_that_has_run_keeps_its_backend),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
