@@ -265,6 +265,18 @@ static int change_to_custom_backend(cake__datadir_t *datadir)
     return cake__datadir_own(datadir);
 }
 
+/* The owner changes first, so that a start after a crash still finds the restored store aside. */
+static int change_back_to_sqlite(cake__datadir_t *datadir)
+{
+    char path[CAKE__DATADIR_PATH_MAX + 32];
+    snprintf(path, sizeof(path), "%s/" CAKE__DATADIR_RESTORED_STORE, datadir->path);
+    datadir->is_unowned = true;
+    const int err = cake__datadir_own(datadir);
+    if (err == 0 && (rename(path, datadir->store_path) != 0 || cake__dir_sync(datadir->path) != 0))
+        return report(datadir, CAKE_EIO, "cannot rename %s to %s: %s", path, datadir->store_path, strerror(errno));
+    return err;
+}
+
 static int check_owner(cake__datadir_t *datadir, uint16_t node_id, const char *cluster_id, const char *storage)
 {
     cake__datadir_owner_t owner;
@@ -290,8 +302,11 @@ static int check_owner(cake__datadir_t *datadir, uint16_t node_id, const char *c
         return report(datadir, CAKE_ECONFLICT,
                       "%s holds data of cluster \"%s\", not of \"%s\"; use a different %s or %s", path, owner.cluster,
                       cluster_id, names->path, names->cluster_id);
+    const bool is_aside = cake__datadir_has(path, CAKE__DATADIR_RESTORED_STORE);
+    if (is_aside && strcmp(storage, "sqlite") == 0)
+        return datadir->lock < 0 ? 0 : change_back_to_sqlite(datadir); /* cake__datadir_check writes nothing. */
     if (strcmp(storage, CAKE__CUSTOM_BACKEND) == 0 && strcmp(owner.storage, "sqlite") == 0 &&
-        !cake__datadir_has(path, "generation"))
+        (is_aside || !cake__datadir_has(path, "generation")))
         return change_to_custom_backend(datadir);
     if (strcmp(owner.storage, storage) != 0)
         return report(datadir, CAKE_ECONFLICT,

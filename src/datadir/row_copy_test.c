@@ -222,6 +222,26 @@ static void an_interrupted_second_load_is_not_accepted(void **state)
     expect_restored_rows((custom_t){"second", 2});
 }
 
+static void sqlite_takes_a_restore_back_after_a_failed_start(void **state)
+{
+    const custom_t failures[] = {{"rows", 2}, {"narrow", 1}, {"late", 2, CAKE_ECONFLICT}};
+    cake_instance_job_t job = {.size = sizeof job, .backup = "backup"};
+    cake_instance_t *instance;
+    cake__datadir_t checked;
+    back_up_and_restore();
+    for (size_t i = 0; i < CAKE_COUNT_OF(failures); i++) {
+        assert_int_equal(open_node("restored", failures[i], &instance), CAKE_ECONFLICT);
+        assert_int_equal(cake__datadir_check(&checked, &(cake__setting_names_t){"", "", "", "", ""}, "restored", 7,
+                                             "datacake", "sqlite"),
+                         0);
+        assert_false(cake__datadir_has("restored", "store"));
+        expect_restored_rows((custom_t){NULL});
+        assert_int_equal(open_node("restored", (custom_t){"empty", 2}, &instance), CAKE_ECONFLICT);
+        cake__datadir_remove_tree("restored");
+        assert_int_equal(cake_instance_restore("restored", &job, NULL), 0);
+    }
+}
+
 static void a_directory_that_has_run_keeps_its_backend(void **state)
 {
     const cake_node_config_t node = {.size = sizeof node, .node_id = 7, .listen_addr = "127.0.0.1:0"};
@@ -236,8 +256,11 @@ static void a_directory_that_has_run_keeps_its_backend(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        IN_SCRATCH(a_copy_has_the_writes_that_arrive_meanwhile), IN_SCRATCH(a_backup_restores_into_a_custom_backend),
-        IN_SCRATCH(an_emptied_backend_never_loses_a_restore),    IN_SCRATCH(an_interrupted_second_load_is_not_accepted),
+        IN_SCRATCH(a_copy_has_the_writes_that_arrive_meanwhile),
+        IN_SCRATCH(a_backup_restores_into_a_custom_backend),
+        IN_SCRATCH(an_emptied_backend_never_loses_a_restore),
+        IN_SCRATCH(an_interrupted_second_load_is_not_accepted),
+        IN_SCRATCH(sqlite_takes_a_restore_back_after_a_failed_start),
         IN_SCRATCH(a_directory_that_has_run_keeps_its_backend),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
