@@ -69,10 +69,10 @@ static int shared_write(cake_storage_t *storage, const cake_batch_t *batch)
     shared_t *shared = SHARED(storage);
     cake__rwlock_read(&shared->calls);
     const int err = shared->inner->ops->write(shared->inner, batch);
-    if (err == 0 && shared->is_copying) {
+    if (shared->is_copying) {
         cake__lock_take(&shared->queue_lock);
-        if (shared->queue.len > QUEUE_BYTES)
-            shared->queue.err = CAKE_EBUSY;
+        if (err != 0 || shared->queue.len > QUEUE_BYTES) /* The backend may have stored a failed batch. */
+            shared->queue.err = err != 0 ? CAKE_EIO : CAKE_EBUSY;
         for (size_t i = 0; i < batch->write_count; i++)
             (void)enqueue(&shared->queue, &batch->writes[i]);
         cake__lock_give(&shared->queue_lock);

@@ -22,7 +22,7 @@ int cake__check_empty(cake_storage_t *storage);
 
 /* Copies `from`, which must be shared or unused, into `to`, which must have at least as many lanes. The call blocks.
  * Returns 0, CAKE_ECONFLICT if `to` is not empty, CAKE_EBUSY if another copy is running or the store has outrun this
- * copy, or an error of a backend. */
+ * copy, CAKE_EIO if a write of the store has failed meanwhile, or an error of a backend. */
 int cake__copy_rows(cake_storage_t *from, cake_storage_t *to);
 
 #endif

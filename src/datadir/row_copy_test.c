@@ -84,6 +84,40 @@ static void a_copy_has_the_writes_that_arrive_meanwhile(void **state)
 }
 
 typedef struct {
+    cake_storage_t *faulty, *shared;
+} failing_t;
+
+static void fail_a_stored_write(void *arg, const cake_storage_call_t *call)
+{
+    const failing_t *failing = arg;
+    const cake_write_t erase = {CAKE_WRITE_ERASE, cake_slice_str("docs")};
+    if (strcmp(call->name, "write") != 0)
+        return;
+    cake_storage_fail(failing->faulty, &(cake_fault_t){.is_applied = true, .nth = 1, .err = CAKE_ENOSPC});
+    assert_int_equal(failing->shared->ops->write(failing->shared, &(cake_batch_t){0, &erase, 1}), CAKE_ENOSPC);
+}
+
+static void a_failed_write_fails_the_copy(void **state)
+{
+    failing_t failing;
+    cake_storage_t *target;
+    const cake_instrument_options_t options = {.size = sizeof options, .call = fail_a_stored_write, .arg = &failing};
+    assert_int_equal(cake_memory_open(&failing.faulty), 0);
+    assert_int_equal(cake_storage_inject(failing.faulty, NULL, &failing.faulty), 0);
+    failing.shared = failing.faulty;
+    assert_int_equal(cake__share_backend(&failing.shared), 0);
+    write_row(failing.shared, CAKE_WRITE_PUT, "docs", 1, 1);
+    assert_int_equal(cake_memory_open(&target), 0);
+    assert_int_equal(cake_storage_instrument(target, &options, &target), 0);
+    assert_int_equal(cake__copy_rows(failing.shared, target), CAKE_EIO);
+    cake_storage_close(target);
+    assert_int_equal(cake_memory_open(&target), 0);
+    assert_int_equal(cake__copy_rows(failing.shared, target), 0);
+    cake_storage_close(target);
+    cake_storage_close(failing.shared);
+}
+
+typedef struct {
     const char *path;
     unsigned lanes;
     int late_err; /* The start fails with this error after all parts have opened. */
@@ -257,6 +291,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         IN_SCRATCH(a_copy_has_the_writes_that_arrive_meanwhile),
+        IN_SCRATCH(a_failed_write_fails_the_copy),
         IN_SCRATCH(a_backup_restores_into_a_custom_backend),
         IN_SCRATCH(an_emptied_backend_never_loses_a_restore),
         IN_SCRATCH(an_interrupted_second_load_is_not_accepted),
