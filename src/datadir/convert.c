@@ -23,7 +23,7 @@ int cake__convert_to_sqlite(const char *from, const char *to, const cake_log_t *
     if (err == 0)
         err = cake_sqlite_open(to, &sqlite, &target);
     if (err == 0)
-        err = cake__copy_rows(source, target);
+        err = cake__copy_rows(source, target, NULL);
     cake_storage_close(source);
     cake_storage_close(target);
     cake__datadir_remove_tree(copy);

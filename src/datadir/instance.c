@@ -185,7 +185,7 @@ static int load_restored_store(cake__instance_t *instance, cake_storage_t *stora
     if (err == 0 && restored->ops->lanes(restored) > storage->ops->lanes(storage))
         err = CAKE__REFUSE(&instance->log, CAKE_ECONFLICT, "the backup in %s needs a backend with at least %u lanes",
                            dir, restored->ops->lanes(restored));
-    else if (err == 0 && (err = cake__copy_rows(restored, storage)) == CAKE_ECONFLICT)
+    else if (err == 0 && (err = cake__copy_rows(restored, storage, NULL)) == CAKE_ECONFLICT)
         cake__log(&instance->log, CAKE_LOG_ERROR,
                   "%s has a restored backup, but the backend has rows; start the node with an empty backend", dir);
     cake_storage_close(restored);

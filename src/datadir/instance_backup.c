@@ -172,7 +172,7 @@ static int copy_custom_store(const char *path, void *arg)
     const cake__backend_options_t options = {"sqlite", from->ops->lanes(from), .log = &instance->log};
     int err = cake__open_backend(options, path, &to);
     if (err == 0)
-        err = cake__copy_rows(from, to);
+        err = cake__copy_rows(from, to, &((work_t *)arg)->draft.reporter);
     if (err == 0)
         err = cake_storage_mark_copy(to);
     cake_storage_close(to);

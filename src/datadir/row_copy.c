@@ -172,6 +172,8 @@ int cake__share_backend(cake_storage_t **storage)
 typedef struct {
     shared_t *from;
     cake_storage_t *to;
+    const cake__reporter_t *reporter;
+    cake__buf_t ids;       /* These are the IDs of the rows in `keyspace`. */
     cake_slice_t keyspace; /* The copy is reading this keyspace, or the metas of `lane`. */
     unsigned lane;
 } row_copy_t;
@@ -213,6 +215,11 @@ static int write_lane(cake_storage_t *to, unsigned lane, const cake__buf_t *queu
     return err;
 }
 
+static int check_canceled(const row_copy_t *copy)
+{
+    return copy->reporter != NULL ? cake__check_canceled(copy->reporter) : 0;
+}
+
 /* Empties the queue and releases the lock, so that the store continues while the target is written. */
 static int unlock_and_write(row_copy_t *copy, int err)
 {
@@ -223,13 +230,16 @@ static int unlock_and_write(row_copy_t *copy, int err)
     for (unsigned lane = 0; err == 0 && lane < copy->to->ops->lanes(copy->to); lane++)
         err = write_lane(copy->to, lane, &queue);
     cake__buf_free(&queue);
-    return err;
+    return err != 0 ? err : check_canceled(copy);
 }
 
-static int take_id(void *ids, const cake_row_t *row)
+static int take_id(void *arg, const cake_row_t *row)
 {
-    cake__put_bytes(ids, &row->id, sizeof row->id);
-    return ((cake__buf_t *)ids)->err;
+    row_copy_t *copy = arg;
+    const bool is_unlocked = (copy->from->ops.flags & CAKE_STORAGE_CONCURRENT_READS) != 0;
+    cake__put_bytes(&copy->ids, &row->id, sizeof row->id);
+    const bool ends_page = copy->ids.len % (PAGE_ROWS * sizeof row->id) == 0;
+    return copy->ids.err == 0 && is_unlocked && ends_page ? check_canceled(copy) : copy->ids.err;
 }
 
 static int take_row(void *arg, const cake_row_t *row)
@@ -251,27 +261,27 @@ static int copy_keyspace(row_copy_t *copy)
 {
     shared_t *from = copy->from;
     const bool excludes_store = (from->ops.flags & CAKE_STORAGE_CONCURRENT_READS) == 0;
-    cake__buf_t list = {.alloc = &cake__libc_alloc};
+    copy->ids = (cake__buf_t){.alloc = &cake__libc_alloc};
     if (excludes_store)
         cake__rwlock_write(&from->calls);
-    int err = from->inner->ops->metadata(from->inner, copy->keyspace, take_id, &list);
+    int err = from->inner->ops->metadata(from->inner, copy->keyspace, take_id, copy);
     if (excludes_store)
         err = unlock_and_write(copy, err);
-    const cake_id_t *ids = (const void *)list.data;
-    for (size_t next = 0, count = list.len / sizeof *ids; err == 0 && next < count;) {
+    const cake_id_t *ids = (const void *)copy->ids.data;
+    for (size_t next = 0, count = copy->ids.len / sizeof *ids; err == 0 && next < count;) {
         cake__rwlock_write(&from->calls);
         const size_t end = cake__min_u64(next + PAGE_ROWS, count), full = from->queue.len + PAGE_BYTES;
         while (err == 0 && next < end && from->queue.len < full)
             err = from->inner->ops->fetch(from->inner, copy->keyspace, &ids[next++], 1, take_row, copy);
         err = unlock_and_write(copy, err);
     }
-    cake__buf_free(&list);
+    cake__buf_free(&copy->ids);
     return err;
 }
 
-static int copy_shared(shared_t *from, cake_storage_t *to)
+static int copy_shared(shared_t *from, cake_storage_t *to, const cake__reporter_t *reporter)
 {
-    row_copy_t copy = {from, to};
+    row_copy_t copy = {from, to, reporter};
     cake__buf_t names = {.alloc = &cake__libc_alloc};
     cake__rwlock_write(&from->calls);
     const bool was_copying = from->is_copying;
@@ -308,14 +318,14 @@ int cake__check_empty(cake_storage_t *storage)
     return err != 0 ? err : storage->ops->metas(storage, 0, cake_slice_str(""), refuse_meta, NULL);
 }
 
-int cake__copy_rows(cake_storage_t *from, cake_storage_t *to)
+int cake__copy_rows(cake_storage_t *from, cake_storage_t *to, const cake__reporter_t *reporter)
 {
     const bool is_shared = from->ops->write == shared_write;
     CAKE_ASSERT(from->ops->lanes(from) <= to->ops->lanes(to));
     int err = cake__check_empty(to);
     if (err != 0 || (!is_shared && (err = cake__share_backend(&from)) != 0))
         return err;
-    err = copy_shared(SHARED(from), to);
+    err = copy_shared(SHARED(from), to, reporter);
     if (!is_shared)
         free_shared(SHARED(from));
     return err;

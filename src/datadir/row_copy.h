@@ -12,6 +12,8 @@
 #ifndef CAKE_DATADIR_ROW_COPY_H
 #define CAKE_DATADIR_ROW_COPY_H
 
+#include "datadir/reporter.h"
+
 #include <datacake/storage.h>
 
 /* Replaces *storage with a shared backend, which owns the original one. Returns 0 or CAKE_ENOMEM. */
@@ -22,7 +24,8 @@ int cake__check_empty(cake_storage_t *storage);
 
 /* Copies `from`, which must be shared or unused, into `to`, which must have at least as many lanes. The call blocks.
  * Returns 0, CAKE_ECONFLICT if `to` is not empty, CAKE_EBUSY if another copy is running or the store has outrun this
- * copy, CAKE_EIO if a write of the store has failed meanwhile, or an error of a backend. */
-int cake__copy_rows(cake_storage_t *from, cake_storage_t *to);
+ * copy, CAKE_EIO if a write of the store has failed meanwhile, or an error of a backend. The optional reporter
+ * can end the copy with CAKE_ECANCELED. The copy never calls the reporter while it excludes the store. */
+int cake__copy_rows(cake_storage_t *from, cake_storage_t *to, const cake__reporter_t *reporter);
 
 #endif

@@ -39,7 +39,7 @@ static void write_meanwhile(void *arg, const cake_storage_call_t *call)
     write_row(writer->source, CAKE_WRITE_PUT, "later", round, 2 + round);
     cake_storage_t *second;
     assert_int_equal(cake_memory_open(&second), 0);
-    assert_int_equal(cake__copy_rows(writer->source, second), CAKE_EBUSY);
+    assert_int_equal(cake__copy_rows(writer->source, second, NULL), CAKE_EBUSY);
     cake_storage_close(second);
 }
 
@@ -75,10 +75,10 @@ static void a_copy_has_the_writes_that_arrive_meanwhile(void **state)
         write_row(writer.source, key % 7 == 0 ? CAKE_WRITE_TOMBSTONE : CAKE_WRITE_PUT, "docs", key, 1);
     assert_int_equal(cake_memory_open(&target), 0);
     assert_int_equal(cake_storage_instrument(target, &options, &target), 0);
-    assert_int_equal(cake__copy_rows(writer.source, target), 0);
+    assert_int_equal(cake__copy_rows(writer.source, target, NULL), 0);
     assert_int_equal(writer.rounds, 3);
     assert_int_equal(sum_up(target), sum_up(writer.source));
-    assert_int_equal(cake__copy_rows(writer.source, target), CAKE_ECONFLICT);
+    assert_int_equal(cake__copy_rows(writer.source, target, NULL), CAKE_ECONFLICT);
     cake_storage_close(target);
     cake_storage_close(writer.source);
 }
@@ -109,12 +109,56 @@ static void a_failed_write_fails_the_copy(void **state)
     write_row(failing.shared, CAKE_WRITE_PUT, "docs", 1, 1);
     assert_int_equal(cake_memory_open(&target), 0);
     assert_int_equal(cake_storage_instrument(target, &options, &target), 0);
-    assert_int_equal(cake__copy_rows(failing.shared, target), CAKE_EIO);
+    assert_int_equal(cake__copy_rows(failing.shared, target, NULL), CAKE_EIO);
     cake_storage_close(target);
     assert_int_equal(cake_memory_open(&target), 0);
-    assert_int_equal(cake__copy_rows(failing.shared, target), 0);
+    assert_int_equal(cake__copy_rows(failing.shared, target, NULL), 0);
     cake_storage_close(target);
     cake_storage_close(failing.shared);
+}
+
+typedef struct {
+    cake_storage_t *shared;
+    size_t listed, fetched, fetch_limit;
+} progress_t;
+
+static void count_reads(void *arg, const cake_storage_call_t *call)
+{
+    progress_t *progress = arg;
+    progress->listed += strcmp(call->name, "metadata") == 0 ? call->count : 0;
+    progress->fetched += strcmp(call->name, "fetch") == 0;
+}
+
+/* The write would wait forever if the copy held its lock. */
+static bool has_fetched_enough(void *arg)
+{
+    const progress_t *progress = arg;
+    write_row(progress->shared, CAKE_WRITE_PUT, "later", 0, 2);
+    return progress->fetched >= progress->fetch_limit;
+}
+
+static void ignore_error(const char *message, void *arg)
+{
+}
+
+static void a_copy_can_be_canceled_in_the_listing_and_after_a_page(void **state)
+{
+    progress_t progress = {0};
+    const cake_instrument_options_t options = {.size = sizeof options, .call = count_reads, .arg = &progress};
+    const cake__reporter_t reporter = {ignore_error, &progress, has_fetched_enough};
+    assert_int_equal(cake_memory_open(&progress.shared), 0);
+    assert_int_equal(cake_storage_instrument(progress.shared, &options, &progress.shared), 0);
+    assert_int_equal(cake__share_backend(&progress.shared), 0);
+    for (unsigned key = 0; key < ROWS; key++)
+        write_row(progress.shared, CAKE_WRITE_PUT, "docs", key, 1);
+    for (; progress.fetch_limit < 2; progress.fetch_limit++) {
+        cake_storage_t *target;
+        assert_int_equal(cake_memory_open(&target), 0);
+        assert_int_equal(cake__copy_rows(progress.shared, target, &reporter), CAKE_ECANCELED);
+        assert_true((progress.fetch_limit == 0 ? progress.listed : progress.fetched) < ROWS);
+        cake_storage_close(target);
+    }
+    cake_storage_close(progress.shared);
 }
 
 typedef struct {
@@ -292,6 +336,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         IN_SCRATCH(a_copy_has_the_writes_that_arrive_meanwhile),
         IN_SCRATCH(a_failed_write_fails_the_copy),
+        IN_SCRATCH(a_copy_can_be_canceled_in_the_listing_and_after_a_page),
         IN_SCRATCH(a_backup_restores_into_a_custom_backend),
         IN_SCRATCH(an_emptied_backend_never_loses_a_restore),
         IN_SCRATCH(an_interrupted_second_load_is_not_accepted),

@@ -122,7 +122,7 @@ static const char *read_chunk(void *arg, uint64_t number, cake_slice_t *chunk)
     return job->staging.message;
 }
 
-/* The copy of the store cannot be interrupted, so the disk must have room for it in advance. */
+/* The copy of a built-in backend cannot be interrupted, so the disk must have room for it in advance. */
 static int take_backup(backup_job_t *job)
 {
     const cake__instance_t *instance = endpoint_of(job->http)->instance;
