@@ -3,6 +3,7 @@
 
 #include "base/lock.h"
 #include "datadir/keyspaces.h"
+#include "storage/skipping.h"
 #include "storage/storage.h"
 #include "store/documents/keyspace.h"
 
@@ -19,6 +20,7 @@ typedef struct {
     cake__rwlock_t calls;    /* The store's calls share this lock. The copy holds it alone, but not while it writes. */
     cake__lock_t queue_lock; /* The lanes of the store take this lock in addition, because they append concurrently. */
     bool is_copying;
+    size_t queued_writes; /* The store has added this many entries to the queue. */
     /* An entry is a cake_write_t, followed by the bytes of its keyspace, its key and its value. The entry of a meta has
      * no keyspace, has the name as its key, and has the lane in `hlc`. */
     cake__buf_t queue;
@@ -75,6 +77,7 @@ static int shared_write(cake_storage_t *storage, const cake_batch_t *batch)
             shared->queue.err = err != 0 ? CAKE_EIO : CAKE_EBUSY;
         for (size_t i = 0; i < batch->write_count; i++)
             (void)enqueue(&shared->queue, &batch->writes[i]);
+        shared->queued_writes += batch->write_count;
         cake__lock_give(&shared->queue_lock);
     }
     cake__rwlock_give(&shared->calls);
@@ -225,21 +228,13 @@ static int unlock_and_write(row_copy_t *copy, int err)
 {
     cake__buf_t queue = copy->from->queue;
     copy->from->queue = (cake__buf_t){.alloc = queue.alloc};
+    copy->from->queued_writes = 0;
     cake__rwlock_give(&copy->from->calls);
     err = err != 0 ? err : queue.err;
     for (unsigned lane = 0; err == 0 && lane < copy->to->ops->lanes(copy->to); lane++)
         err = write_lane(copy->to, lane, &queue);
     cake__buf_free(&queue);
     return err != 0 ? err : check_canceled(copy);
-}
-
-static int take_id(void *arg, const cake_row_t *row)
-{
-    row_copy_t *copy = arg;
-    const bool is_unlocked = (copy->from->ops.flags & CAKE_STORAGE_CONCURRENT_READS) != 0;
-    cake__put_bytes(&copy->ids, &row->id, sizeof row->id);
-    const bool ends_page = copy->ids.len % (PAGE_ROWS * sizeof row->id) == 0;
-    return copy->ids.err == 0 && is_unlocked && ends_page ? check_canceled(copy) : copy->ids.err;
 }
 
 static int take_row(void *arg, const cake_row_t *row)
@@ -256,17 +251,68 @@ static int take_meta(void *arg, cake_slice_t name, cake_slice_t value)
     return enqueue(&copy->from->queue, &(cake_write_t){.key = name, .value = value, .hlc = copy->lane});
 }
 
-/* The listing of the IDs cannot be divided into pages, so it excludes the store only if the backend requires that. */
+static int take_id(void *arg, const cake_row_t *row)
+{
+    row_copy_t *copy = arg;
+    const bool is_unlocked = (copy->from->ops.flags & CAKE_STORAGE_CONCURRENT_READS) != 0;
+    cake__put_bytes(&copy->ids, &row->id, sizeof row->id);
+    const bool ends_page = copy->ids.len % (PAGE_ROWS * sizeof row->id) == 0;
+    return copy->ids.err == 0 && is_unlocked && ends_page ? check_canceled(copy) : copy->ids.err;
+}
+
+typedef struct {
+    row_copy_t *copy;
+    cake__skipping_t skipping;
+    cake_scan_t range;
+    size_t rows_left;
+    bool lacks_id;
+    uint8_t last_key[CAKE_KEY_MAX];
+} id_page_t;
+
+#define PAGE_HAS_ENDED 1
+
+static int take_scanned_id(void *arg, const cake_row_t *scanned)
+{
+    id_page_t *page = arg;
+    cake_row_t row = *scanned;
+    page->lacks_id = memcmp(&row.id, &(cake_id_t){0}, sizeof row.id) == 0 && !cake_id_of_key(row.key, &row.id);
+    if (page->lacks_id || !page->skipping.is_supported)
+        return PAGE_HAS_ENDED;
+    const int err = take_id(page->copy, &row);
+    if (err != 0 || --page->rows_left > 0)
+        return err;
+    if (row.key.len > sizeof page->last_key)
+        return CAKE_ECORRUPT;
+    page->range.after = cake__slice(memcpy(page->last_key, row.key.data, row.key.len), row.key.len);
+    return PAGE_HAS_ENDED;
+}
+
+/* Lists the IDs while the store is excluded. A scan can do that in pages, if it reports all tombstones and IDs. */
+static int list_ids_exclusively(row_copy_t *copy)
+{
+    cake_storage_t *inner = copy->from->inner;
+    id_page_t page = {copy, {take_scanned_id, &page}, {.keys_only = true}};
+    int err;
+    do {
+        cake__rwlock_write(&copy->from->calls);
+        page.rows_left = PAGE_ROWS + copy->from->queued_writes; /* The scan must overtake a store that appends keys. */
+        err = inner->ops->scan(inner, copy->keyspace, &page.range, cake__skipping_row, &page.skipping);
+        if (err >= 0 && (page.lacks_id || !page.skipping.is_supported)) {
+            copy->ids.len = 0;
+            err = inner->ops->metadata(inner, copy->keyspace, take_id, copy);
+        }
+        err = unlock_and_write(copy, err == PAGE_HAS_ENDED ? 0 : err);
+    } while (err == 0 && page.rows_left == 0);
+    return err;
+}
+
 static int copy_keyspace(row_copy_t *copy)
 {
     shared_t *from = copy->from;
-    const bool excludes_store = (from->ops.flags & CAKE_STORAGE_CONCURRENT_READS) == 0;
     copy->ids = (cake__buf_t){.alloc = &cake__libc_alloc};
-    if (excludes_store)
-        cake__rwlock_write(&from->calls);
-    int err = from->inner->ops->metadata(from->inner, copy->keyspace, take_id, copy);
-    if (excludes_store)
-        err = unlock_and_write(copy, err);
+    int err = (from->ops.flags & CAKE_STORAGE_CONCURRENT_READS) != 0
+                  ? from->inner->ops->metadata(from->inner, copy->keyspace, take_id, copy)
+                  : list_ids_exclusively(copy);
     const cake_id_t *ids = (const void *)copy->ids.data;
     for (size_t next = 0, count = copy->ids.len / sizeof *ids; err == 0 && next < count;) {
         cake__rwlock_write(&from->calls);

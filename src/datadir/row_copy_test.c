@@ -64,12 +64,11 @@ static uint64_t sum_up(cake_storage_t *storage)
     return sum;
 }
 
-static void a_copy_has_the_writes_that_arrive_meanwhile(void **state)
+static void copy_during_writes(cake_storage_t *source)
 {
-    writer_t writer = {0};
+    writer_t writer = {source};
     cake_storage_t *target;
     const cake_instrument_options_t options = {.size = sizeof options, .call = write_meanwhile, .arg = &writer};
-    assert_int_equal(cake_memory_open(&writer.source), 0);
     assert_int_equal(cake__share_backend(&writer.source), 0);
     for (unsigned key = 0; key < ROWS; key++)
         write_row(writer.source, key % 7 == 0 ? CAKE_WRITE_TOMBSTONE : CAKE_WRITE_PUT, "docs", key, 1);
@@ -79,6 +78,90 @@ static void a_copy_has_the_writes_that_arrive_meanwhile(void **state)
     assert_int_equal(writer.rounds, 3);
     assert_int_equal(sum_up(target), sum_up(writer.source));
     assert_int_equal(cake__copy_rows(writer.source, target, NULL), CAKE_ECONFLICT);
+    cake_storage_close(target);
+    cake_storage_close(writer.source);
+}
+
+static void a_copy_has_the_writes_that_arrive_meanwhile(void **state)
+{
+    cake_storage_t *source;
+    assert_int_equal(cake_memory_open(&source), 0);
+    copy_during_writes(source);
+}
+
+/* A serial backend is an in-memory backend without concurrent reads. Its scan has one of these properties. */
+typedef enum { SCAN_HAS_TOMBSTONES, SCAN_LACKS_TOMBSTONES, SCAN_LACKS_AN_ID } scan_kind_t;
+
+typedef struct {
+    cake_storage_ops_t ops;
+    const cake_storage_ops_t *memory;
+    scan_kind_t kind;
+    size_t *listings;
+} serial_t;
+
+static int scan_serially(cake_storage_t *storage, cake_slice_t keyspace, const cake_scan_t *range, cake_row_fn fn,
+                         void *arg)
+{
+    const serial_t *serial = (const serial_t *)storage->ops;
+    if (serial->kind == SCAN_LACKS_TOMBSTONES)
+        return fn(arg, &(cake_row_t){.key = cake_slice_str("live")});
+    if (serial->kind == SCAN_LACKS_AN_ID && range->after.len > 0 && cake_scan_skip_key(fn, arg) != NULL)
+        return fn(arg, &(cake_row_t){.key = cake_slice_str("this key is too long to be a part of its ID")});
+    return serial->memory->scan(storage, keyspace, range, fn, arg);
+}
+
+static int list_serially(cake_storage_t *storage, cake_slice_t keyspace, cake_row_fn fn, void *arg)
+{
+    const serial_t *serial = (const serial_t *)storage->ops;
+    *serial->listings += fn != add_row;
+    return serial->memory->metadata(storage, keyspace, fn, arg);
+}
+
+static cake_storage_t *open_serial(serial_t *serial, scan_kind_t kind, size_t *listings)
+{
+    cake_storage_t *storage;
+    assert_int_equal(cake_memory_open(&storage), 0);
+    *serial = (serial_t){*storage->ops, storage->ops, kind, listings};
+    serial->ops.flags = 0;
+    serial->ops.scan = scan_serially;
+    serial->ops.metadata = list_serially;
+    storage->ops = &serial->ops;
+    return storage;
+}
+
+static void a_serial_backend_is_listed_in_pages_if_its_scan_allows_that(void **state)
+{
+    for (scan_kind_t kind = SCAN_HAS_TOMBSTONES; kind <= SCAN_LACKS_AN_ID; kind++) {
+        serial_t serial;
+        size_t listings = 0;
+        copy_during_writes(open_serial(&serial, kind, &listings));
+        assert_int_equal(listings, kind != SCAN_HAS_TOMBSTONES);
+    }
+}
+
+/* Appends more rows than a page has, in ascending order, whenever the copy releases its lock. */
+static bool append_rows(void *arg)
+{
+    writer_t *writer = arg;
+    for (unsigned i = 0; i < ROWS; i++)
+        write_row(writer->source, CAKE_WRITE_PUT, "docs", __builtin_bswap32((writer->rounds + 1) * ROWS + i), 1);
+    return ++writer->rounds == 50;
+}
+
+static void ignore_error(const char *message, void *arg)
+{
+}
+
+static void a_paged_listing_overtakes_a_writer(void **state)
+{
+    serial_t serial;
+    writer_t writer = {open_serial(&serial, SCAN_HAS_TOMBSTONES, &(size_t){0})};
+    cake_storage_t *target;
+    assert_int_equal(cake__share_backend(&writer.source), 0);
+    assert_false(append_rows(&writer));
+    assert_int_equal(cake_memory_open(&target), 0);
+    assert_int_equal(cake__copy_rows(writer.source, target, &(cake__reporter_t){ignore_error, &writer, append_rows}),
+                     0);
     cake_storage_close(target);
     cake_storage_close(writer.source);
 }
@@ -135,10 +218,6 @@ static bool has_fetched_enough(void *arg)
     const progress_t *progress = arg;
     write_row(progress->shared, CAKE_WRITE_PUT, "later", 0, 2);
     return progress->fetched >= progress->fetch_limit;
-}
-
-static void ignore_error(const char *message, void *arg)
-{
 }
 
 static void a_copy_can_be_canceled_in_the_listing_and_after_a_page(void **state)
@@ -335,6 +414,8 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         IN_SCRATCH(a_copy_has_the_writes_that_arrive_meanwhile),
+        IN_SCRATCH(a_serial_backend_is_listed_in_pages_if_its_scan_allows_that),
+        IN_SCRATCH(a_paged_listing_overtakes_a_writer),
         IN_SCRATCH(a_failed_write_fails_the_copy),
         IN_SCRATCH(a_copy_can_be_canceled_in_the_listing_and_after_a_page),
         IN_SCRATCH(a_backup_restores_into_a_custom_backend),

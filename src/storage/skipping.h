@@ -18,6 +18,6 @@ typedef struct cake__skipping {
     bool is_supported; /* The backend reports tombstones and follows `key`. */
 } cake__skipping_t;
 
-int cake__skipping_row(void *skipping, const cake_row_t *row);
+CAKE_API int cake__skipping_row(void *skipping, const cake_row_t *row);
 
 #endif
