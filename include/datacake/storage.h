@@ -22,6 +22,9 @@
  *   reads    With CAKE_STORAGE_CONCURRENT_READS they come on any thread, several at once, also during writes. Otherwise
  *            they come on the lane's thread of the keyspace, like the writes. A read sees whole batches only, and all
  *            that had ended before it began.
+ *   backups  An instance (datacake/instance.h) is an exception, regardless of the flags. Its backup reads on the thread
+ *            that has called the backup, and a restore writes on the thread that opens the instance. Without
+ *            CAKE_STORAGE_CONCURRENT_READS, no other call runs meanwhile.
  * A callback must not call the storage, unless that allows it. The slices that it gets are valid for the call.
  *
  * A batch has to be there as a whole after a crash, or not at all. If only a part of it is, deletes or acknowledged
