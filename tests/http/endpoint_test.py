@@ -81,6 +81,15 @@ def test_doctor_config_forget_and_recover(cluster: Cluster) -> None:
     assert any(line.startswith("program: node 2 at") for line in lines)
 
 
+def test_a_backup_without_a_majority_names_the_cause(cluster: Cluster) -> None:
+    first, second, third = three_programs(cluster)
+    second.stop()
+    third.stop()
+    wait_for("the failures", lambda: first.ask("GET", "/maps/plain?consistency=quorum").status == 503)
+    result = first.run("backup", cluster.dir / "backup")
+    assert result.status != 0 and "cannot take a snapshot" in result.err and "majority" in result.err, result.err
+
+
 def test_a_backup_restores_a_cluster(cluster: Cluster) -> None:
     first, second, third = nodes = three_programs(cluster, "--storage", "lmdb")
     create_sharded(first.run, "orders", 4, 1)

@@ -186,7 +186,8 @@ json_t *request_error_body(const request_t *request, unsigned *status)
     snprintf(message, sizeof(message), "%s", is_told ? answer->message : text_of(answer->err));
     if (request->is_consistent)
         return json_pack("{s:{s:s,s:s}}", "error", "code", row.code, "message", message);
-    if (strstr(message, " of keyspace ") == NULL) /* The message about a shard already names the level and the nodes. */
+    /* The message about a shard already names the level and the nodes. A backup has a message, but no counts. */
+    if (strstr(message, " of keyspace ") == NULL && (answer->required != 0 || !is_told))
         describe_level(request, message);
     if (answer->err == CAKE_ECONFLICT && !is_told)
         snprintf(message, sizeof(message),
