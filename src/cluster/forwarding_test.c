@@ -7,6 +7,7 @@
 #include "store/documents/stamps.h"
 #include "store/replicas/peers.h"
 #include "store/sharding/route.h"
+#include "store/writing/write.h"
 
 #define ORIGIN  4
 #define PENDING 1
@@ -488,6 +489,41 @@ static void a_write_that_waited_for_clocks_has_time_to_be_forwarded(void **state
     }
 }
 
+static int confirm_clock(void *arg)
+{
+    cake_store_t *store = arg;
+    store->is_confirmed = true;
+    cake__writes_release_held(store);
+    return 0;
+}
+
+/* The split write has become overdue, and the origin holds it a second time as the voter. */
+static void a_held_write_does_not_overtake_a_split_write_that_is_held_again(void **state)
+{
+    const cake_write_options_t split = {sizeof split, CAKE_QUORUM, .timeout_ms = 1600, .may_split = true};
+    const cake_write_options_t patient = {sizeof patient, CAKE_QUORUM, .timeout_ms = 20000};
+    const cake_edit_t edits[] = {{cake_key_str("a"), "1", 1}, {cake_key_str("b"), "1", 1}, {cake_key_str("a"), "2", 1}};
+    voting_t voting = {0};
+    int errs[] = {1, 1};
+    open_with_voters(&voting, "4");
+    cluster_crash(&voting.cluster, ORIGIN);
+    cake__host_pause(host_of(&voting, 2));
+    cake__host_pause(host_of(&voting, 3));
+    cluster_start(&voting.cluster, ORIGIN);
+    pass_ms(&voting, 200);
+    cake_store_t *store = store_at(&voting, ORIGIN);
+    assert_int_equal(cake_store_write_async(store, "ks", edits, 2, &split, note_error, &errs[0]), 0);
+    assert_int_equal(cake_store_write_async(store, "ks", edits + 2, 1, &patient, note_error, &errs[1]), 0);
+    pass_ms(&voting, 1450);
+    assert_int_equal(cake__store_run(store, confirm_clock, store), 0);
+    pass_ms(&voting, 500);
+    assert_true(errs[0] == 0 && errs[1] == 0);
+    assert_text(&voting.cluster, ORIGIN, "a", "2");
+    cake__host_resume(host_of(&voting, 2));
+    cake__host_resume(host_of(&voting, 3));
+    voting_close(&voting);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -495,6 +531,7 @@ int main(void)
         cmocka_unit_test(a_refused_write_waits_for_the_reply_to_a_later_one),
         cmocka_unit_test(a_write_does_not_follow_one_that_has_passed_its_limit),
         cmocka_unit_test(an_earlier_failure_of_the_voter_lets_no_write_pass),
+        cmocka_unit_test(a_held_write_does_not_overtake_a_split_write_that_is_held_again),
         cmocka_unit_test(a_suspicion_alone_lets_no_write_pass),
         cmocka_unit_test(a_write_that_is_close_to_its_limit_is_not_overtaken),
         cmocka_unit_test(a_local_write_does_not_overtake_a_split_write_after_a_leap),

@@ -120,6 +120,20 @@ static void a_node_is_not_safe_to_stop_while_the_queries_of_the_others_fail(void
     voting_close(&scene.voting);
 }
 
+static void a_call_on_a_starting_node_waits_for_the_news_of_the_replicas(void **state)
+{
+    scene_t scene = {0};
+    scene_open(&scene, 4, 3);
+    write_keys(&scene, 1, 0, KEYS, 1, 0);
+    pass_ms(&scene.voting, 2000);
+    crash(&scene.voting, 4);
+    cluster_cut_off(&scene.voting.cluster, 4, true);
+    restart_serving(&scene, 4);
+    cluster_cut_off(&scene.voting.cluster, 4, false);
+    assert_keys(&scene, 4, KEYS);
+    voting_close(&scene.voting);
+}
+
 static void only_a_confirmed_drain_moves_shards_to_a_node_without_the_service(void **state)
 {
     scene_t scene = {0};
@@ -207,6 +221,7 @@ int main(void)
         cmocka_unit_test(a_confirmed_drain_ends_although_the_new_states_fail),
         cmocka_unit_test(a_document_that_fails_on_all_replicas_blocks_no_drain),
         cmocka_unit_test(a_node_is_not_safe_to_stop_while_the_queries_of_the_others_fail),
+        cmocka_unit_test(a_call_on_a_starting_node_waits_for_the_news_of_the_replicas),
         cmocka_unit_test(only_a_confirmed_drain_moves_shards_to_a_node_without_the_service),
         cmocka_unit_test(a_drain_prefers_a_node_with_the_service),
         cmocka_unit_test(a_state_is_dropped_if_its_shard_has_left_meanwhile),

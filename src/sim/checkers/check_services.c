@@ -10,8 +10,11 @@
 #include "sim/waivers.h"
 #include "sim/workloads/groups.h"
 #include "sim/workloads/services.h"
+#include "store/documents/expiry.h"
 #include "store/documents/keyspace.h"
 #include "store/services/services.h"
+
+#define EXPIRIES_MS 30000u /* This time covers the TTLs of the clients and the skew of the clocks. */
 
 /* ---- Answers ----------------------------------------------------------------------------------------------------- */
 
@@ -150,6 +153,18 @@ static bool have_calls_ended(cake__trial_t *trial, char *why, size_t size)
     return true;
 }
 
+/* The fingerprints of the nodes differ while only some of their clocks have reached an expiry. */
+static bool has_coming_expiry(const cake_store_t *store)
+{
+    const uint64_t end_ms = cake__expiry_now_ms(store) + EXPIRIES_MS;
+    for (size_t i = 0; i < store->expiry->count; i++) {
+        const cake__deadline_t *deadline = &store->expiry->deadlines[i];
+        if (deadline->at / 2 < end_ms && strcmp(deadline->keyspace->name, CAKE__PLAIN_KEYSPACE) == 0)
+            return true;
+    }
+    return false;
+}
+
 bool cake__are_states_equal(cake__trial_t *trial, char *why, size_t size)
 {
     if (trial->services == NULL)
@@ -158,6 +173,9 @@ bool cake__are_states_equal(cake__trial_t *trial, char *why, size_t size)
     {
         snprintf(why, size, "node %u is not up", node->id);
         if (node->state != CAKE__IS_UP)
+            return false;
+        snprintf(why, size, "documents are still expiring on node %u", node->id);
+        if (has_coming_expiry(node->store))
             return false;
         for (uint32_t i = 0; i < (trial->services->plain_space + 1) * CAKE__SPACE_SHARDS_MAX; i++) {
             const char *defect = find_defect(node, i / CAKE__SPACE_SHARDS_MAX, i % CAKE__SPACE_SHARDS_MAX);

@@ -133,6 +133,7 @@ typedef struct {
     const part_t *part;
     bool stays_near; /* The request must not leave this data center. */
     bool is_found;
+    bool awaits_gossip; /* This node has just started, and has not heard of a replica yet. */
     cake__peer_t *peer;
     unsigned rank;
     uint64_t cost;
@@ -152,6 +153,7 @@ static void consider(choice_t *choice, cake__peer_t *peer)
         if (choice->part->tried[i] == id_of(store, peer))
             return;
     }
+    choice->awaits_gossip |= peer != NULL && !peer->is_member && peer->status == CAKE_SUSPECT;
     if ((peer == NULL ? choice->call->request.is_probe : !cake__peer_is_there(peer)) ||
         (choice->stays_near && !is_near(store, peer)))
         return;
@@ -161,7 +163,7 @@ static void consider(choice_t *choice, cake__peer_t *peer)
     const uint64_t cost = (mean_of(load, cake__now_ns(store->env)) + EQUAL_MS * CAKE_NS_PER_MS) * (load->running + 1) +
                           cake__mix64(store->node->rotation++) % (EQUAL_MS * CAKE_NS_PER_MS);
     if (!choice->is_found || rank < choice->rank || (rank == choice->rank && cost < choice->cost))
-        *choice = (choice_t){choice->call, choice->part, choice->stays_near, true, peer, rank, cost};
+        *choice = (choice_t){choice->call, choice->part, choice->stays_near, true, false, peer, rank, cost};
 }
 
 /* A data center without a replica has no local quorum, so its calls use the quorum of all replicas. */
@@ -442,6 +444,7 @@ static void advance_part(call_t *call, part_t *part, uint64_t now_ns)
         give_up(call, part);
     while (!part->is_done && now_ns >= part->due_ns && call->results.err == 0) {
         const choice_t choice = choose_replica(call, part);
+        part->may_repeat |= !choice.is_found && choice.awaits_gossip;
         if (choice.is_found)
             start_attempt(call, part, choice.peer, now_ns);
         else

@@ -334,8 +334,8 @@ void cake__updates_end_apply(cake__service_state_t *state)
         adapt_limit(state->service, job);
 }
 
-/* A state in memory starts over after a failure, so only the keys identify the changes of the failed batch. A failure at
- * another key than before shows progress, and shortens the delay of the retry. */
+/* A state in memory starts over after a failure, so only the keys identify the changes of the failed batch. A failure
+ * at another key than before shows progress, and shortens the delay of the retry. */
 void cake__updates_fail_apply(cake__service_state_t *state)
 {
     const cake__service_job_t *job = &state->job;

@@ -624,21 +624,28 @@ void cake__writes_send_again(cake__peer_t *peer)
     cake__write_send_again(CAKE_CONTAINER_OF(link, cake__write_call_t, link), peer);
 }
 
-/* A released write to a local shard can start another write, which must not begin a second release. */
+static void begin_held(cake_store_t *store, bool only_forwarded)
+{
+    CAKE_LIST_FOR_EACH_SAFE(link, &store->writing->calls)
+    {
+        cake__write_call_t *write = CAKE_CONTAINER_OF(link, cake__write_call_t, link);
+        if (write->phase != CAKE__WRITE_HELD || (only_forwarded && write->stamp_limit == 0) || must_hold(write))
+            continue;
+        store->env->ops->timer_cancel(store->env, &write->timer);
+        begin(write);
+    }
+}
+
+/* A released write to a local shard can start another write, which must not begin a second release. Forwarded writes
+ * come first, because an overdue write that this node forwards to itself is held again, after its successors. */
 void cake__writes_release_held(cake_store_t *store)
 {
     for (unsigned rest = store->writing->held_levels; rest != 0; rest &= rest - 1) {
         if (cake__writes_may_begin(store, (cake_consistency_t)__builtin_ctz(rest)))
             store->writing->held_levels &= ~(1u << __builtin_ctz(rest));
     }
-    CAKE_LIST_FOR_EACH_SAFE(link, &store->writing->calls)
-    {
-        cake__write_call_t *write = CAKE_CONTAINER_OF(link, cake__write_call_t, link);
-        if (write->phase != CAKE__WRITE_HELD || must_hold(write))
-            continue;
-        store->env->ops->timer_cancel(store->env, &write->timer);
-        begin(write);
-    }
+    begin_held(store, true);
+    begin_held(store, false);
 }
 
 /* Those in a lane end with their batch. */
