@@ -25,8 +25,8 @@ static const char *const sql[STATEMENTS] = {
     [LOAD] = "SELECT bytes FROM position",
     [KEYS] = "SELECT key FROM docs WHERE key > ?1 ORDER BY key LIMIT 1000",
     /* Each line has the number of matches, and the size and the key of a hit. Both numbers have ten digits. */
-    [MATCH] = "SELECT printf('%010d %010d %s\n', (SELECT count(*) FROM texts(?1)), size, replace(key, '\n', ' ')) "
-              "FROM (SELECT size, key FROM texts(?1) CROSS JOIN docs ON id = texts.rowid ORDER BY 1, 2 LIMIT 10)"};
+    [MATCH] = ("SELECT printf('%010d %010d %s\n', (SELECT count(*) FROM texts(?1)), size, replace(key, '\n', ' ')) "
+               "FROM (SELECT size, key FROM texts(?1) CROSS JOIN docs ON id = texts.rowid ORDER BY 1, 2 LIMIT 10)")};
 
 typedef struct {
     sqlite3 *db;

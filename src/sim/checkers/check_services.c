@@ -39,8 +39,8 @@ static cake_hlc_t find_timestamp(cake_slice_t answer, cake_slice_t key)
 static bool does_level_hold(const cake__service_call_t *call, uint32_t key)
 {
     const cake__trial_t *trial = call->node->trial;
-    cake__op_t read = call->read;
-    read.keys[0] = (uint16_t)key;
+    cake__op_t read;
+    cake__call_as_read(call, key, &read);
     if (call->space == trial->services->plain_space)
         return !cake__has_lost_disks(trial) && !cake__may_have_removed_node(trial);
     return call->space == trial->services->hot_space ? cake__do_quorums_hold(trial, call->space)

@@ -139,7 +139,7 @@ static void send_call(void *arg)
     cake_shard_call_t spec = call->spec;
     spec.key = call->key < 0 ? NULL : &key;
     trial->requests++;
-    call->read.issued_ns = cake__world_now_ns(trial->world);
+    call->issued_ns = cake__world_now_ns(trial->world);
     const int err = cake_shard_call_async(node->store, &spec, on_answers, call);
     call->is_running = err == 0;
     if (err != 0 && call->must_succeed)
@@ -171,14 +171,12 @@ static void on_caller(void *arg)
     call->spec.max_age_ms = cake__services_below(trial, 3) == 0 ? 1 + cake__services_below(trial, 1000) : 0;
     call->spec.timeout_ms = is_calm ? 0 : 100u << cake__services_below(trial, 6);
     call->key = key_count > 0 && cake__services_below(trial, 4) == 0 ? (int)cake__services_below(trial, key_count) : -1;
-    call->read = (cake__op_t){.trial = trial,
-                              .level = (uint8_t)call->spec.level,
-                              .center = (uint8_t)node->center,
-                              .keyspace = (uint16_t)space};
+    call->center = (uint8_t)node->center;
     const bool asks_majority = call->spec.level >= CAKE_QUORUM && call->spec.level != CAKE_LOCAL_QUORUM;
     for (uint32_t key = 0; key < key_count; key++) {
-        call->read.keys[0] = (uint16_t)key;
-        call->floors[key] = !is_own(trial, space) ? cake__floor_of_read(trial, &call->read)
+        cake__op_t read;
+        cake__call_as_read(call, key, &read);
+        call->floors[key] = !is_own(trial, space) ? cake__floor_of_read(trial, &read)
                             : asks_majority       ? all->keys[space - all->hot_space][key].floor
                                                   : 0;
     }

@@ -64,12 +64,24 @@ typedef struct cake__service_call {
     cake__trial_node_t *node;
     uint32_t starts; /* The node had started this often. */
     uint32_t space;
-    cake__op_t read; /* The call counts as a read with this level and this data center. */
+    uint8_t center;
+    uint64_t issued_ns;
     cake_shard_call_t spec;
     int key; /* The call goes to the shard of this key, unless the number is -1. */
     bool is_running, must_succeed;
     cake_hlc_t floors[]; /* The answers must have at least these timestamps of the keys. */
 } cake__service_call_t;
+
+/* A call counts as a read of each key. */
+static inline void cake__call_as_read(const cake__service_call_t *call, uint32_t key, cake__op_t *out)
+{
+    *out = (cake__op_t){.trial = call->node->trial,
+                        .level = (uint8_t)call->spec.level,
+                        .center = call->center,
+                        .keyspace = (uint16_t)call->space,
+                        .keys = {(uint16_t)key},
+                        .issued_ns = call->issued_ns};
+}
 
 struct cake__trial_services {
     uint32_t hot_space, plain_space;

@@ -38,7 +38,7 @@ void cake__position_put(const cake__held_t *keyspace, const cake__read_position_
  * that the position knows yet, or cannot tell. */
 int cake__position_take(const cake__held_t *keyspace, cake_slice_t bytes, cake__read_position_t *out);
 
-/* Returns whether these bytes of cake__position_put say nothing, so that a watch would begin anew. */
+/* Returns whether these bytes of cake__position_put say nothing, so that a watch would start over. */
 bool cake__position_is_anew(cake_slice_t bytes);
 
 /* Whether tombstones may have been dropped since that instant; and the same for who knows only the hash of g then. That
