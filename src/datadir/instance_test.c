@@ -41,6 +41,15 @@ static cake_instance_t *open_ready(const char *path)
     return instance;
 }
 
+/* Otherwise, a shard service would assume two cores. */
+static void the_default_environment_knows_the_number_of_cores(void **state)
+{
+    cake_instance_t *instance = open_ready("data");
+    cake_env_t *env = cake_node_env(instance->node);
+    assert_true(env->ops->version >= 9 && env->ops->usable_cores(env) > 0);
+    assert_int_equal(cake_instance_close(instance), 0);
+}
+
 static void a_directory_belongs_to_one_node(void **state)
 {
     cake_instance_t *instance = open_ready("data"), *other;
@@ -588,6 +597,7 @@ static void a_copy_of_python_is_detected_when_it_is_unpacked_over_the_directory(
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        IN_SCRATCH(the_default_environment_knows_the_number_of_cores),
         IN_SCRATCH(a_directory_belongs_to_one_node),
         IN_SCRATCH(parts_close_only_in_their_order),
         IN_SCRATCH(a_damaged_part_is_refused_before_the_store_opens),

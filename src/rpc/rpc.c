@@ -39,7 +39,7 @@ int cake_rpc_status(int err)
 /* Declared here, since rpc runs in any environment and may not include the header of uv. It is no weak symbol, because
  * then a program that links the static library would be left without uv. */
 struct cake_uv_options;
-extern int cake_uv_env_new(const struct cake_uv_options *options, cake_env_t **out) CAKE_SYMBOL("cake_uv_env_new_0_2");
+extern int cake_uv_env_new(const struct cake_uv_options *options, cake_env_t **out) CAKE_SYMBOL("cake_uv_env_new_0_6");
 
 int cake__default_env(cake_env_t **env)
 {
