@@ -109,13 +109,13 @@ static double build_plain(void)
     check(drop_index(root, 0), "drop");
     const double start = seconds();
     check(open_index(root, 0, &index, NULL), "open");
-    check(run(index, BEGIN, NULL, NULL), "begin");
+    check(run(index, BEGIN, NULL, 0, NULL), "begin");
     for (unsigned i = 0; i < documents; i++) {
         const cake_slice_t row[] = {cake_slice_str(key_of(i, key)), cake_slice_str(texts[i])};
-        check(run(index, INSERT, row, NULL), "insert");
-        check(run(index, INDEX, row, NULL), "index");
+        check(run(index, INSERT, row, 2, NULL), "insert");
+        check(run(index, INDEX, row, 2, NULL), "index");
     }
-    check(run(index, COMMIT, NULL, NULL), "commit");
+    check(run(index, COMMIT, NULL, 0, NULL), "commit");
     const double elapsed = seconds() - start;
     close_index(index);
     return elapsed;

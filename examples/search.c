@@ -40,11 +40,11 @@ static int check(index_t *index, int result, cake_shard_output_t *out)
     return result == SQLITE_OK ? 0 : cake_shard_fail(out, err, sqlite3_errmsg(index->db));
 }
 
-/* Runs a statement with up to two parameters, and writes the first column of each row. */
-static int run(index_t *index, int statement, const cake_slice_t parameters[], cake_shard_output_t *out)
+/* Runs a statement, which may ignore its last parameter, and writes the first column of each row. */
+static int run(index_t *index, int statement, const cake_slice_t *parameters, int count, cake_shard_output_t *out)
 {
     sqlite3_stmt *rows = index->statements[statement];
-    for (int i = 0; i < sqlite3_bind_parameter_count(rows); i++)
+    for (int i = 0; i < count; i++)
         sqlite3_bind_text(rows, i + 1, parameters[i].data, (int)parameters[i].len, SQLITE_STATIC);
     while (sqlite3_step(rows) == SQLITE_ROW)
         cake_shard_write(out, sqlite3_column_blob(rows, 0), (size_t)sqlite3_column_bytes(rows, 0));
@@ -71,7 +71,7 @@ static int open_index(void *directory, uint32_t shard, void **state, cake_shard_
     result = result != SQLITE_OK ? result : sqlite3_exec(index->db, schema, NULL, NULL, NULL);
     for (int i = 0; result == SQLITE_OK && i < STATEMENTS; i++)
         result = sqlite3_prepare_v2(index->db, sql[i], -1, &index->statements[i], NULL);
-    const int err = result != SQLITE_OK ? check(index, result, out) : run(index, LOAD, NULL, out);
+    const int err = result != SQLITE_OK ? check(index, result, out) : run(index, LOAD, NULL, 0, out);
     if (err != 0)
         close_index(index);
     return err;
@@ -91,24 +91,24 @@ static int drop_index(void *directory, uint32_t shard)
 static int apply(void *index, const cake_change_t *const *changes, size_t count, cake_slice_t position,
                  cake_shard_output_t *out)
 {
-    int err = run(index, BEGIN, NULL, out);
+    int err = run(index, BEGIN, NULL, 0, out);
     for (size_t i = 0; i < count; i++) {
         const bool is_member = *(const uint8_t *)changes[i]->key.data == 0xff; /* Counters and sets have no text. */
         for (int step = UNINDEX; err == 0 && step <= (changes[i]->is_delete || is_member ? DELETE : INDEX); step++)
-            err = run(index, step, (cake_slice_t[]){changes[i]->key, changes[i]->value}, out);
+            err = run(index, step, (cake_slice_t[]){changes[i]->key, changes[i]->value}, 2, out);
     }
-    err = err != 0 ? err : run(index, SAVE, &position, out);
-    return err != 0 ? err : run(index, COMMIT, NULL, out);
+    err = err != 0 ? err : run(index, SAVE, &position, 1, out);
+    return err != 0 ? err : run(index, COMMIT, NULL, 0, out);
 }
 
 static int list_keys(void *index, cake_slice_t after, cake_shard_output_t *out)
 {
-    return run(index, KEYS, &after, out);
+    return run(index, KEYS, &after, 1, out);
 }
 
 static int match(void *index, cake_slice_t query, cake_shard_output_t *out)
 {
-    return run(index, MATCH, &query, out);
+    return run(index, MATCH, &query, 1, out);
 }
 
 static int compare(const void *left, const void *right)

@@ -111,6 +111,7 @@ static unsigned count_in_zone(const search_t *search, const choice_t *choice, ui
 
 static bool builds_states(const host_t *host, const cake__planned_keyspace_t *keyspace)
 {
+    CAKE_ASSERT(keyspace != NULL);
     const cake__service_report_t services = cake__survey_services(host->report, keyspace->first);
     return services.has_service && !services.declines;
 }
