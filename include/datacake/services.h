@@ -78,7 +78,7 @@ CAKE_API int cake_shard_service_add(cake_store_t *store, const cake_shard_servic
 CAKE_API int cake_shard_service_remove(cake_store_t *store, const char *keyspace, const char *name);
 
 /* This struct describes a call. Initialize it with CAKE_SHARD_CALL_INIT. */
-typedef struct cake_shard_call {
+typedef struct cake_shard_call_options {
     /* CAKE_SHARD_CALL_INIT sets this member to the size of the struct. */
     size_t size;
     /* These are the name of the service and its keyspace. The calling node need not run the service. */
