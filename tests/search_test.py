@@ -4,6 +4,7 @@ Usage: search_test.py BIN_DIR
 DATACAKE_SEARCH_DOCUMENTS sets the number of documents. Default: 3000."""
 # ctest: no-tsan: seven processes are too slow there
 import argparse
+import fcntl
 import json
 import os
 import pathlib
@@ -14,12 +15,13 @@ import signal
 import sqlite3
 import subprocess
 import tempfile
+import time
 
 from support.servers import PATIENCE_S, Server, die_with_parent, free_port, poll
 
 DOCUMENTS = int(os.environ.get("DATACAKE_SEARCH_DOCUMENTS", "3000"))
 LIMIT_S = PATIENCE_S + DOCUMENTS // 500
-SHARDS, REPLICAS, BATCH, DAY_S = 16, 3, 5000, 86400
+SHARDS, REPLICAS, BATCH, DAY_S, HUNG_NODE = 16, 3, 5000, 86400, 6
 QUERIES = ["every", "w1", "w2 AND w3", "w40 OR w41", '"w1 w2"', "w7* NOT w1", "changed", "brief"]
 
 
@@ -41,6 +43,11 @@ class Node(Server):
         super().__init__(f"node {node_id}", directory / str(node_id))
         self.id, self.address, self.http = node_id, f"127.0.0.1:{free_port()}", f"127.0.0.1:{free_port()}"
         self.programs, self.seeds = programs, [seed.address for seed in seeds]
+        if node_id == HUNG_NODE:
+            library, source = directory / "hang_disk.so", pathlib.Path(__file__).with_name("hang_disk.c")
+            subprocess.run(["cc", "-shared", "-fPIC", "-o", library, source], check=True)
+            self.environment = self.environment | {"LD_PRELOAD": str(library), "HANG_DISK": str(directory / "hang"),
+                                                   "ASAN_OPTIONS": "verify_asan_link_order=0"}
         self.start()
 
     def start(self):
@@ -68,7 +75,7 @@ class Test:
         self.programs, self.directory, self.nodes, self.random = programs, directory, [], random.Random(1)
         self.db = sqlite3.connect(":memory:")
         self.db.execute("CREATE VIRTUAL TABLE texts USING fts5(text)")
-        self.correct = self.incomplete = 0
+        self.correct = self.incomplete = self.slowest_s = 0
 
     def wait(self, what, condition):
         assert poll(condition, LIMIT_S, 0.5), (what, [node.log_tail(5) for node in self.nodes])
@@ -95,7 +102,9 @@ class Test:
 
     def is_answered(self, node, query, expected):
         """A query may name missing shards on a busy machine, but must never give another result."""
+        began = time.monotonic()
         has_succeeded, reply = node.query(query)
+        self.slowest_s = max(self.slowest_s, time.monotonic() - began)
         assert reply == expected if has_succeeded else "shard" in reply, (node.label, query, reply, expected)
         self.correct += has_succeeded
         self.incomplete += not has_succeeded
@@ -115,7 +124,9 @@ class Test:
 
     def change_until(self, what, condition):
         self.wait(what, lambda: self.change() or condition())
-        print(f"{what}: {self.correct} correct and {self.incomplete} incomplete answers so far", flush=True)
+        print(f"{what}: {self.correct} correct and {self.incomplete} incomplete answers, "
+              f"the slowest after {self.slowest_s:.2f} s", flush=True)
+        self.correct = self.incomplete = self.slowest_s = 0
 
     def add_node(self):
         self.nodes.append(Node(self.programs, self.directory, len(self.nodes) + 1, self.nodes[:1]))
@@ -167,6 +178,14 @@ class Test:
         self.nodes[1].limit_file_size(resource.RLIM_INFINITY)
         self.change_until("a full disk", self.is_settled)
 
+    def hang_disk(self):
+        """The node stays up and keeps receiving queries, but neither its store nor its indexes can use the disk."""
+        with open(self.directory / "hang", "wb") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            self.change()
+            self.change()
+        self.change_until("a hung disk", self.is_settled)
+
     def drain(self):
         leaving = self.nodes.pop(4)
         with leaving, subprocess.Popen([self.programs / "datacake", "forget", str(leaving.id), "--drain", "--http",
@@ -178,7 +197,7 @@ class Test:
         self.change_until("the end of the moves", self.is_settled)
 
     def run(self):
-        for step in self.fill, self.join, self.kill, self.pause, self.fill_disk, self.drain:
+        for step in self.fill, self.join, self.kill, self.pause, self.fill_disk, self.hang_disk, self.drain:
             step()
         for node in self.nodes:
             node.stop()
