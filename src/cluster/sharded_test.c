@@ -315,6 +315,27 @@ static void a_node_with_a_wrong_clock_forwards_reads_but_no_writes(void **state)
     }
 }
 
+/* The replica responds, but has written with a clock that is an hour ahead, so its response cannot count. */
+static void a_failed_write_reports_only_the_responses_that_count(void **state)
+{
+    static const char *const keyspaces[] = {"ks", "unsharded"};
+    voting_t voting = {0};
+    sharded_open(&voting, 3, 1, 3, NULL);
+    cake__host_jump_clock(cake__world_host(voting.cluster.world, 3), 3600000);
+    (void)cake_node_now(voting.cluster.members[3].node);
+    crash(&voting, 2);
+    pass_ms(&voting, 20000);
+    for (size_t i = 0; i < CAKE_COUNT_OF(keyspaces); i++) {
+        cake_result_t result;
+        cake_store_t *store = store_at(&voting, 1);
+        assert_int_equal(cake_store_put(store, keyspaces[i], cake_key_str("a"), "1", 1, CAKE_QUORUM),
+                         CAKE_ECONSISTENCY);
+        cake_store_last_failure(store, &result);
+        assert_true(result.responses == 1 && result.required == 2);
+    }
+    voting_close(&voting);
+}
+
 static bool wants_copy_of_node_1(void *voting)
 {
     const cake__want_t *want = sharded_at(voting, 4) == NULL ? NULL : shard_at(voting, 4, "key")->held->wants;
@@ -725,6 +746,7 @@ int main(void)
         cmocka_unit_test(errors_name_the_shard_and_the_cause),
         cmocka_unit_test(replicas_are_spread_over_data_centers),
         cmocka_unit_test(a_forwarded_local_quorum_is_that_of_the_client),
+        cmocka_unit_test(a_failed_write_reports_only_the_responses_that_count),
         cmocka_unit_test(a_node_with_a_wrong_clock_forwards_reads_but_no_writes),
         cmocka_unit_test(old_failures_of_a_disk_cancel_no_move),
         cmocka_unit_test(a_new_replica_gives_up_a_source_that_has_erased_its_copy),

@@ -460,6 +460,22 @@ static void a_replica_of_the_store_that_has_just_failed_does_not_count(void **st
     test_close(&test);
 }
 
+static void a_replica_with_a_wrong_clock_does_not_count(void **state)
+{
+    for (int sign = -1; sign <= 1; sign += 2) {
+        test_cluster_t test = {0};
+        cluster_open(&test.voting.cluster, 3, 1, NULL);
+        cake__host_jump_clock(test.voting.cluster.members[3].host, sign * 3600000);
+        wait_ms(&test, 15000);
+        assert_int_equal(await_safety(&test, 1), CAKE_ETIMEDOUT);
+        assert_non_null(strstr(signal_of(&test, 1, CAKE_SIGNAL_SAFE_TO_STOP).why, "Check node 3"));
+        assert_int_equal(await_safety(&test, 3), 0);
+        cake__host_mend_clock(test.voting.cluster.members[3].host);
+        assert_int_equal(await_signal(&test, 1, CAKE_SIGNAL_SAFE_TO_STOP, 60000), 0);
+        test_close(&test);
+    }
+}
+
 /* The store of five nodes survives two failures, so only the registers or the group are at risk. */
 static void a_voter_of_the_registers_that_has_just_failed_does_not_count(void **state)
 {
@@ -608,6 +624,7 @@ int main(void)
         cmocka_unit_test(a_node_of_a_small_cluster_is_never_safe_to_stop),
         cmocka_unit_test(a_probe_does_not_fetch_the_other_groups_of_the_voters),
         cmocka_unit_test(a_replica_of_the_store_that_has_just_failed_does_not_count),
+        cmocka_unit_test(a_replica_with_a_wrong_clock_does_not_count),
         cmocka_unit_test(a_voter_of_the_registers_that_has_just_failed_does_not_count),
         cmocka_unit_test(a_voter_of_a_group_that_has_just_failed_does_not_count),
         cmocka_unit_test(a_stop_is_safe_only_after_an_erased_voter_has_caught_up),

@@ -194,7 +194,8 @@ static void check_start(cake__assessment_t *assessment)
 bool cake__health_peer_is_fit(const cake__peer_t *peer)
 {
     return cake__peer_has_vote(peer) && cake__peer_is_there(peer) && peer->actor != 0 && !peer->refuses &&
-           cake__level_takes_answer(peer->store, CAKE_QUORUM, peer->registry, cake__peer_is_outside(peer));
+           cake__level_takes_answer(peer->store, CAKE_QUORUM, peer->registry, cake__peer_is_outside(peer)) &&
+           cake__peer_clock_is_common(peer);
 }
 
 bool cake__health_peer_has_responded(const cake__assessment_t *assessment, const cake__peer_t *peer)

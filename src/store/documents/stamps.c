@@ -218,6 +218,26 @@ bool cake__stamps_refuse(const cake__peer_t *peer)
     return !peer->leads && cake_clock_is_too_far_ahead(cake_node_clock(store->node), cake__stamps_wall_ms(store), next);
 }
 
+static bool is_refused_by(const cake__peer_t *writer, const cake__peer_t *reader)
+{
+    return !writer->leads && wall_ms_of(reader) != 0 &&
+           cake_clock_is_too_far_ahead(cake_node_clock(writer->store->node), wall_ms_of(reader),
+                                       cake_hlc_from_parts(wall_ms_of(writer), 0));
+}
+
+bool cake__peer_clock_is_common(const cake__peer_t *peer)
+{
+    uint32_t live = 1, agreeing = !cake__stamps_refuse(peer) && !cake__stamps_are_refused(peer);
+    CAKE_LIST_FOR_EACH(link, &peer->store->peers->all)
+    {
+        const cake__peer_t *other = CAKE_CONTAINER_OF(link, cake__peer_t, link);
+        const bool counts = other->is_replica && cake__peer_is_there(other);
+        live += counts;
+        agreeing += counts && !is_refused_by(peer, other) && !is_refused_by(other, peer);
+    }
+    return 2 * agreeing > live;
+}
+
 bool cake__stamps_outrun(const cake_store_t *store, cake_hlc_t newest, cake_hlc_t stamp, uint64_t stamped_ns)
 {
     uint64_t passed_ms = (cake__now_ns(store->env) - stamped_ns) / CAKE_NS_PER_MS;

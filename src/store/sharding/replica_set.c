@@ -27,7 +27,7 @@ static bool write_wants(const cake__write_call_t *write, uint16_t node_id)
 
 /* A replica whose stamps are far ahead of the write counts only if half of the replicas have nothing that new, as in
  * other keyspaces (documents/stamps.h). */
-static bool write_is_reached(cake__write_call_t *write)
+static cake__members_t counted_members(const cake__write_call_t *write)
 {
     const cake__store_shard_t *shard = write->shard;
     cake__members_t counted = shard->own, outrun = 0;
@@ -39,8 +39,14 @@ static bool write_is_reached(cake__write_call_t *write)
         *(is_outrun ? &outrun : &counted) |= 1u << i;
     }
     const cake__members_t current = cake__layout_with(&shard->layout, CAKE__MEMBER_CURRENT);
-    if (2 * cake__members_count(counted & cake__layout_voters(&shard->layout)) >= cake__members_count(current))
-        counted |= outrun;
+    const unsigned vouching = cake__members_count(counted & cake__layout_voters(&shard->layout));
+    return 2 * vouching >= cake__members_count(current) ? counted | outrun : counted;
+}
+
+static bool write_is_reached(cake__write_call_t *write)
+{
+    const cake__store_shard_t *shard = write->shard;
+    const cake__members_t counted = counted_members(write);
     if ((write->responded & ~counted) != 0)
         cake__write_lost_peer(write);
     return cake__shard_suffices(shard, write->level, counted);
@@ -59,8 +65,8 @@ static void write_remove(cake__write_call_t *write, uint16_t node_id)
 
 static void write_count(const cake__write_call_t *write, cake_result_t *result)
 {
-    result->responses =
-        write->level == CAKE_NONE ? 0 : cake__members_count(write->responded) + (write->level > CAKE_THREE);
+    const cake__members_t counted = result->err == 0 ? write->responded : write->responded & counted_members(write);
+    result->responses = write->level == CAKE_NONE ? 0 : cake__members_count(counted) + (write->level > CAKE_THREE);
     result->required = cake__shard_required(write->shard, write->level);
 }
 
