@@ -2,7 +2,10 @@
  *
  * A batch with documents that was refused may only have been too large. And on a full disk deletes go on. So after a
  * refusal, and when the store opens on a disk, the lane writes a row and erases it in one batch, which changes nothing.
- * While that is refused, this node is not ready, and the lane tries again each second. */
+ * While that is refused, this node is not ready, and the lane tries again each second.
+ *
+ * A full disk keeps accepting small rows for as long as the files have spare pages. On a disk, the row is therefore as
+ * large as the largest refused document, up to 1 MiB. */
 #include "store/documents/room.h"
 
 #include "store/documents/keyspace.h"
@@ -10,7 +13,8 @@
 #include "store/documents/task.h"
 #include "store/store.h"
 
-#define TRY_AGAIN_MS 1000u
+#define TRY_AGAIN_MS    1000u
+#define LARGE_VALUE_MAX (1u << 20)
 
 static const uint8_t value[16384]; /* as large as most documents: a few bytes may fit on a disk that is full */
 
@@ -28,10 +32,13 @@ static int stage(cake__task_t *task, cake__set_change_t *change)
         if (!cake_orswot_get(room->keyspace->set, &id, &record))
             break;
     }
+    if (room->refused_len > sizeof value && room->large_value == NULL)
+        room->large_value = cake__calloc(room->keyspace->store->alloc, 1, room->refused_len);
     const cake_write_t put = {.kind = CAKE_WRITE_PUT,
                               .keyspace = cake__slice_str(room->keyspace->name),
                               .key = cake__slice(room->key, room->key_len),
-                              .value = cake__slice(value, sizeof value),
+                              .value = room->large_value != NULL ? cake__slice(room->large_value, room->refused_len)
+                                                                 : cake__slice(value, sizeof value),
                               .id = id,
                               .hlc = 1,
                               .dot = {1, 1}};
@@ -57,15 +64,22 @@ static void finish(cake__task_t *task, int err)
     cake_store_t *store = room->keyspace->store;
     room->is_trying = false;
     room->err = err;
+    cake__free(store->alloc, room->large_value);
+    room->large_value = NULL;
+    if (err == 0)
+        room->refused_len = 0;
     if (err != 0 && store->state == CAKE__STORE_RUNNING)
         cake__timer_arm_ms(store->env, &room->timer, TRY_AGAIN_MS);
 }
 
 void cake__room_look(cake__held_t *keyspace)
 {
+    const cake__commit_lane_t *lane = keyspace->lane;
     cake__room_t *room = &keyspace->lane->room;
     if (room->is_trying || room->timer.is_armed)
         return;
+    for (size_t i = 0; !keyspace->store->is_inline && i < lane->write_count; i++)
+        room->refused_len = cake__max_u64(room->refused_len, cake__min_u64(lane->writes[i].value.len, LARGE_VALUE_MAX));
     room->keyspace = keyspace;
     room->timer = CAKE_TIMER_INIT(try, room);
     room->task = (cake__task_t){

@@ -11,7 +11,9 @@ typedef struct cake__room {
     cake__held_t *keyspace; /* in which it is tried; NULL: never yet */
     cake_timer_t timer;
     bool is_trying;
-    int err; /* of the last time; 0: it does */
+    int err;            /* of the last time; 0: it does */
+    size_t refused_len; /* The largest value of the refused batch had this size. */
+    void *large_value;  /* The running attempt writes this value of refused_len bytes, unless it is NULL. */
     cake_write_t rows[2];
     char key[24];
     size_t key_len;

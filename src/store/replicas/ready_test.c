@@ -166,6 +166,39 @@ static void one_that_starts_on_a_full_disk_is_never_ready(void **state)
     cluster_close(&cluster);
 }
 
+/* The files of this full disk still have spare pages for small rows. */
+static int refuse_large_puts(cake_storage_t *storage, const cake_batch_t *batch)
+{
+    const refusing_t *refusing = (const refusing_t *)(uintptr_t)storage->ops;
+    for (size_t i = 0; i < batch->write_count; i++) {
+        if (batch->writes[i].value.len > 50000 && refusing->err != 0)
+            return refusing->err;
+    }
+    return refusing->inner->write(storage, batch);
+}
+
+static void a_disk_that_accepts_only_small_documents_is_full(void **state)
+{
+    (void)state;
+    static const char large[100000];
+    cluster_t cluster = {0};
+    refusing_t refusing;
+    open_on_refusing(&cluster, &refusing, 15, 0);
+    assert_ready(&cluster, 3);
+    refusing.ops.write = refuse_large_puts;
+    refusing.err = CAKE_ENOSPC;
+    cake_store_t *store = cluster.members[1].store;
+    assert_int_equal(cake_store_put(store, "ks", cake_key_str("b"), large, sizeof large, CAKE_QUORUM), 0);
+    for (int second = 0; second < 30; second++) {
+        cake__world_run_for(cluster.world, SECOND_NS);
+        assert_int_equal(put_text(&cluster, 1, "a", "2", CAKE_QUORUM), 0);
+        assert_says(&cluster, 3, CAKE_ENOSPC, "is full");
+    }
+    refusing.err = 0;
+    assert_ready(&cluster, 3);
+    cluster_close(&cluster);
+}
+
 /* The disk has room for others. */
 static void a_document_that_is_too_large_stops_nothing(void **state)
 {
@@ -382,6 +415,7 @@ int main(void)
         cmocka_unit_test(one_that_never_becomes_ready_holds_up_nobody),
         cmocka_unit_test(a_storage_that_refuses_documents_is_told),
         cmocka_unit_test(one_that_starts_on_a_full_disk_is_never_ready),
+        cmocka_unit_test(a_disk_that_accepts_only_small_documents_is_full),
         cmocka_unit_test(a_document_that_is_too_large_stops_nothing),
         cmocka_unit_test(a_storage_that_hangs_is_told),
         cmocka_unit_test(a_time_of_day_that_is_ahead_is_told),
