@@ -2,10 +2,8 @@
 #include <inttypes.h>
 #include <stdio.h>
 
+#include "base/quote.h"
 #include "rdb/decode.h"
-
-#define SHOWN_KEY_BYTES 64u
-#define QUOTED_KEY_MAX  (4 * SHOWN_KEY_BYTES + 4)
 
 /* These opcodes precede the values that a module has saved. */
 enum { MODULE_END, MODULE_SIGNED, MODULE_UNSIGNED, MODULE_FLOAT, MODULE_DOUBLE, MODULE_STRING };
@@ -22,23 +20,10 @@ struct cake_rdb_reader {
     cake__buf_t name;
     cake__buf_t dump;
     char module[CAKE__RDB_MODULE_NAME_BYTES];
-    char error[CAKE__RDB_PROBLEM_MAX + QUOTED_KEY_MAX + 80];
+    char error[CAKE__RDB_PROBLEM_MAX + sizeof(cake__quoted_key_t) + 80];
 };
 
 /* ---- Errors ------------------------------------------------------------------------------------------------------ */
-
-static void quote_key(cake_slice_t key, char out[QUOTED_KEY_MAX])
-{
-    const uint8_t *bytes = key.data;
-    size_t len = 0;
-    for (size_t i = 0; i < key.len && i < SHOWN_KEY_BYTES; i++) {
-        if (bytes[i] >= ' ' && bytes[i] <= '~' && bytes[i] != '"' && bytes[i] != '\\')
-            out[len++] = (char)bytes[i];
-        else
-            len += (size_t)snprintf(out + len, QUOTED_KEY_MAX - len, "\\x%02x", bytes[i]);
-    }
-    (void)snprintf(out + len, QUOTED_KEY_MAX - len, "%s", key.len > SHOWN_KEY_BYTES ? "..." : "");
-}
 
 /* Returns the error of the input, and describes it when it is new. */
 static int report_result(cake_rdb_reader_t *reader)
@@ -48,11 +33,9 @@ static int report_result(cake_rdb_reader_t *reader)
         return input->err;
     const uint64_t offset = cake_rdb_reader_offset(reader);
     if (reader->position == BEFORE_VALUE) {
-        char key[QUOTED_KEY_MAX];
-        quote_key(reader->key, key);
         (void)snprintf(reader->error, sizeof reader->error,
-                       "RDB offset %" PRIu64 ", key \"%s\" of database %" PRIu32 ": %s", offset, key, reader->db,
-                       input->problem);
+                       "RDB offset %" PRIu64 ", key \"%s\" of database %" PRIu32 ": %s", offset,
+                       cake__quote_key(reader->key).text, reader->db, input->problem);
     } else {
         (void)snprintf(reader->error, sizeof reader->error, "RDB offset %" PRIu64 ": %s", offset, input->problem);
     }

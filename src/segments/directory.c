@@ -41,12 +41,6 @@ void cake__segments_path(const char *dir, uint64_t number, char out[CAKE__PATH_M
     join(dir, name, out);
 }
 
-static int compare_numbers(const void *left, const void *right)
-{
-    const uint64_t a = *(const uint64_t *)left, b = *(const uint64_t *)right;
-    return (a > b) - (a < b);
-}
-
 int cake__segments_list(const char *dir, cake__buf_t *numbers)
 {
     DIR *listing = opendir(dir);
@@ -62,7 +56,7 @@ int cake__segments_list(const char *dir, cake__buf_t *numbers)
     const int err = errno != 0 ? cake__err_of_errno(errno) : numbers->err;
     closedir(listing);
     if (numbers->len > 0)
-        cake__sort(numbers->data, numbers->len / sizeof(uint64_t), sizeof(uint64_t), compare_numbers);
+        cake__sort(numbers->data, numbers->len / sizeof(uint64_t), sizeof(uint64_t), cake__compare_u64);
     return err;
 }
 

@@ -21,6 +21,7 @@ from typing import Any
 from . import _c, errors
 from ._c import Letter, ffi, lib
 from ._callbacks import CallbackHost, code_of, own_kind
+from ._keyspaces import c_name
 from ._runtime import Runtime
 from ._storage_adapter import describe
 from ._values import BYTES, Codec, Delete, Duration, Level, Put
@@ -106,8 +107,8 @@ class ShardService:
     threads: int | None = dataclasses.field(default=None, kw_only=True)
 
     def __post_init__(self) -> None:
-        _checked_name(self.name, "service", lib.CAKE_SHARD_SERVICE_NAME_MAX)
-        _checked_name(self.keyspace, "keyspace", lib.CAKE_KEYSPACE_NAME_MAX)
+        _check_name(self.name, "service", lib.CAKE_SHARD_SERVICE_NAME_MAX)
+        _check_name(self.keyspace, "keyspace", lib.CAKE_KEYSPACE_NAME_MAX)
         _c.codec(self.values)
         _c.codec(self.codec)
         if not (isinstance(self.state_class, type) and issubclass(self.state_class, ShardState)):
@@ -122,10 +123,9 @@ class ShardService:
             raise errors.InvalidError(f"threads must be from 1 to 256, not {self.threads}")
 
 
-def _checked_name(name: str, of: str, limit: int) -> bytes:
-    if len(data := _c.name(name)) > limit or re.search(r"[\0-\x1f\x7f\ud800-\udfff]", name):
+def _check_name(name: str, of: str, limit: int) -> None:
+    if len(_c.name(name)) > limit or re.search(r"[\0-\x1f\x7f\ud800-\udfff]", name):
         raise errors.InvalidError(f"the name of a {of} must be printable and have at most {limit} bytes: {name!r}")
-    return data
 
 
 def _read_items(data: bytes) -> Iterator[Letter]:
@@ -197,7 +197,7 @@ class ServiceHost(CallbackHost):
         names = [(service.keyspace, service.name) for service in self._services]
         if len(set(names)) < len(names):
             raise errors.InvalidError(f"the services of a keyspace need different names: {names}")
-        self._names = [[ffi.new("char[]", _c.name(name)) for name in pair] for pair in names]
+        self._names = [[c_name(name) for name in pair] for pair in names]
         self._definitions = [self._define(number, service) for number, service in enumerate(self._services)]
         # A state is absent while one of its methods runs. Its stack closes the state, and unlocks its directory.
         self._states: dict[tuple[int, int], tuple[ShardState, contextlib.ExitStack]] = {}
@@ -280,8 +280,8 @@ class ServiceHost(CallbackHost):
 async def call_service(runtime: Runtime, keyspace: str, service: str, request: Any, key: bytes | None,
                        codec: Codec[Any], level: Level, max_age: Duration, timeout: Duration) -> dict[int, Any]:
     """Implement ``Keyspace.call``."""
-    names = [ffi.new("char[]", _checked_name(service, "service", lib.CAKE_SHARD_SERVICE_NAME_MAX)),
-             ffi.new("char[]", _c.name(keyspace))]
+    _check_name(service, "service", lib.CAKE_SHARD_SERVICE_NAME_MAX)
+    names = [c_name(service), c_name(keyspace)]
     if len(data := _c.dump(_c.codec(codec), request)) > lib.CAKE_SHARD_REQUEST_MAX:
         raise errors.TooBigError(f"the request has {len(data)} bytes, but the limit is {lib.CAKE_SHARD_REQUEST_MAX}")
     c_key = ffi.NULL if key is None else ffi.new("cake_key_t *", _c.borrowed(key))

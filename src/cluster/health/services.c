@@ -28,7 +28,7 @@ static void report_failure(cake__assessment_t *assessment, const affected_t *fai
     const cake__service_state_t *state = failed->first;
     const char *remedy =
         state->failures == 0 ? "The finding ends with the next answer, or after a minute without a failure"
-        : strstr(state->failure, " for the key ") != NULL
+        : state->names_key
             ? "If that document is the cause, replace or delete it. The node tries again at least every 30 seconds"
             : "The node tries again at least every 30 seconds";
     cake__assessment_report(assessment, (cake__problem_t){"service_failed", CAKE_SEVERITY_WARNING, denied, CAKE_EIO},
@@ -53,7 +53,7 @@ static void check_service(cake__assessment_t *assessment, cake__shard_service_t 
             continue;
         const bool is_needed =
             state->copy.held != NULL && (state->copy.shard == NULL || cake__shard_is_local(state->copy.shard));
-        if (state->is_stuck || state->failures > 0 || cake__service_state_fails_queries(state))
+        if (state->is_stuck || cake__service_state_is_failing(state))
             add_state(state->is_stuck ? &stuck : &failed, state);
         if (waits && is_needed && !cake__updates_have_caught_up(state))
             add_state(&building, state);

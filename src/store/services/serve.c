@@ -31,13 +31,19 @@ static void refuse(cake_store_t *store, cake__service_request_t *request, int er
     request->reply(request, err, cake__slice_str(cause));
 }
 
+/* A probe runs no query, so it cannot show that the queries of a state work again. */
+static bool is_refused_probe(const cake__service_state_t *state, const cake__service_request_t *request)
+{
+    return request->is_probe && cake__service_state_fails_queries(state);
+}
+
 /* A first rebuild should cure a corrupt state, so the caller waits for it. */
 static void refuse_for_state(const cake__service_state_t *state, cake_store_t *store, cake__service_request_t *request)
 {
     if (state != NULL && state->is_stuck)
         refuse(store, request, CAKE_ETIMEDOUT, "%s has not returned for %u seconds",
                cake__service_state_callback(state), CAKE__SERVICE_STUCK_MS / 1000);
-    else if (state != NULL && (state->failures > 0 || (request->is_probe && cake__service_state_fails_queries(state))))
+    else if (state != NULL && (state->failures > 0 || is_refused_probe(state, request)))
         refuse(store, request, state->failures == 1 && state->is_corrupt ? CAKE_EBUSY : CAKE_EIO, "%s", state->failure);
     else if (state != NULL && state->service->is_closing)
         refuse(store, request, CAKE_ECLOSED, "the service is stopping");
@@ -271,8 +277,7 @@ void cake__service_request_serve(cake_store_t *store, cake__service_request_t *r
     if (state == NULL || state->copy.shard != shard) {
         cake__service_review_later(service);
         refuse_for_state(NULL, store, request);
-    } else if (!cake__service_state_is_current(state) ||
-               (request->is_probe && cake__service_state_fails_queries(state))) {
+    } else if (!cake__service_state_is_current(state) || is_refused_probe(state, request)) {
         refuse_for_state(state, store, request);
     } else if (state->request_count >= REQUESTS_MAX) {
         refuse(store, request, CAKE_EBUSY, "%u requests are already waiting for the state", REQUESTS_MAX);

@@ -216,10 +216,10 @@ static int count_states(void *arg)
         for (unsigned i = 0; i < CAKE__KEYSPACE_SHARDS_MAX; i++) {
             const cake__service_state_t *state = service->states[i];
             if (state != NULL && state->copy.held != NULL)
-                ++*(state->is_stuck                                                   ? &out->stuck
-                    : state->failures > 0 || cake__service_state_fails_queries(state) ? &out->failed
-                    : cake__service_state_is_current(state)                           ? &out->current
-                                                                                      : &out->building);
+                ++*(state->is_stuck                         ? &out->stuck
+                    : cake__service_state_is_failing(state) ? &out->failed
+                    : cake__service_state_is_current(state) ? &out->current
+                                                            : &out->building);
         }
     }
     return 0;

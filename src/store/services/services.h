@@ -133,6 +133,7 @@ struct cake__service_state {
     cake__list_t turn_link; /* The state is in service->waiting while it waits for a turn. */
     unsigned failures;      /* The state has failed this often since it was last current. */
     bool is_corrupt;        /* The latest failure has caused a rebuild. */
+    bool names_key;         /* The latest failure was that of a single change, whose key the message names. */
     char failure[2 * CAKE__SERVICE_MESSAGE_MAX];
     uint64_t retry_ns;
     cake__service_job_t job;
@@ -146,8 +147,8 @@ struct cake__service_state {
     cake__buf_t queue;
     size_t queue_count;
     uint64_t queued_ns; /* The oldest change of the queue has arrived at this time. */
-    /* These are the sorted hashes of the keys of a failed batch. Each of those keys ends a batch, so that the next
-     * failure names its key. */
+    /* These are the sorted hashes of the keys of a failed batch. The queue accepts nothing after a change of such a
+     * key. The retry therefore applies those changes one at a time, and its failure names the bad key. */
     uint64_t *suspects;
     size_t suspect_count;
     bool has_suspect;       /* The queue has such a key. */
@@ -240,6 +241,11 @@ static inline bool cake__service_state_fails_queries(const cake__service_state_t
            cake__now_ns(state->service->store->env) - state->query_failed_ns < CAKE__SERVICE_SHOWN_MS * CAKE_NS_PER_MS;
 }
 
+static inline bool cake__service_state_is_failing(const cake__service_state_t *state)
+{
+    return state->failures > 0 || cake__service_state_fails_queries(state);
+}
+
 /* The state of a new replica is current before its move has ended, but answers no request until then. */
 static inline bool cake__service_state_is_serving(const cake__service_state_t *state)
 {
@@ -305,8 +311,10 @@ bool cake__updates_have_caught_up(cake__service_state_t *state);
 bool cake__updates_begin_apply(cake__service_state_t *state);
 bool cake__updates_begin_keys(cake__service_state_t *state);
 void cake__updates_end_apply(cake__service_state_t *state);
-void cake__updates_fail_apply(cake__service_state_t *state);
 void cake__updates_end_keys(cake__service_state_t *state);
+
+/* Takes the result of a failed batch. Returns the key if the batch had a single change, and otherwise an empty slice. */
+cake_slice_t cake__updates_fail_apply(cake__service_state_t *state);
 void cake__updates_forget_suspects(cake__service_state_t *state);
 
 /* Decodes the next change of a queue. Any thread may call this function. */

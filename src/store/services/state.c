@@ -11,6 +11,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 
+#include "base/quote.h"
 #include "store/services/services.h"
 
 #define RETRY_MIN_MS     1000u
@@ -98,6 +99,7 @@ void cake__service_state_fail(cake__service_state_t *state, int err, const char 
         cake__min_u64((uint64_t)RETRY_MIN_MS << cake__min_u64(state->failures++, 16), RETRY_MAX_MS);
     state->retry_ns = cake__deadline_ns(state->service->store->env, delay_ms);
     state->is_corrupt = rebuilds;
+    state->names_key = false;
     state->must_drop |= rebuilds;
     state->service->store->services->counts.rebuilds += rebuilds;
     decline_moves(state);
@@ -143,23 +145,15 @@ static void end_open(cake__service_state_t *state)
 static void fail_job(cake__service_state_t *state)
 {
     const cake__service_job_t *job = &state->job;
-    char key[96] = "";
-    if (job->kind == CAKE__JOB_APPLY && job->count == 1) {
-        cake__reader_t reader = cake__reader(job->input.data, job->input.len);
-        const cake_slice_t bytes = cake__updates_read_change(state->service, &reader).key;
-        size_t len = (size_t)snprintf(key, sizeof key, " for the key \""), at = 0;
-        for (; at < bytes.len && len + sizeof "\\xff...\"" <= sizeof key; at++) {
-            const uint8_t byte = ((const uint8_t *)bytes.data)[at];
-            const bool is_plain = byte >= ' ' && byte <= '~' && byte != '\\' && byte != '"';
-            len += (size_t)snprintf(key + len, sizeof key - len, is_plain ? "%c" : "\\x%02x", byte);
-        }
-        (void)snprintf(key + len, sizeof key - len, at < bytes.len ? "...\"" : "\"");
-    }
-    if (job->kind == CAKE__JOB_APPLY)
-        cake__updates_fail_apply(state);
+    const cake_slice_t key = job->kind == CAKE__JOB_APPLY ? cake__updates_fail_apply(state) : cake__slice(NULL, 0);
     state->must_drop |= job->kind == CAKE__JOB_DROP;
     state->is_dropped = false;
-    cake__service_state_fail(state, job->err, "%s has failed%s: %s", callback_names[job->kind], key, job->out.message);
+    if (key.len > 0)
+        cake__service_state_fail(state, job->err, "apply has failed for the key \"%s\": %s", cake__quote_key(key).text,
+                                 job->out.message);
+    else
+        cake__service_state_fail(state, job->err, "%s has failed: %s", callback_names[job->kind], job->out.message);
+    state->names_key = key.len > 0;
 }
 
 static void take_result(cake__service_state_t *state)

@@ -50,15 +50,10 @@ static uint64_t hash_of(cake_slice_t key)
     return cake__hash_bytes(key.data, key.len);
 }
 
-static int compare_hashes(const void *left, const void *right)
-{
-    return (*(const uint64_t *)left > *(const uint64_t *)right) - (*(const uint64_t *)left < *(const uint64_t *)right);
-}
-
 static bool is_suspect(const cake__service_state_t *state, cake_slice_t key)
 {
     return state->suspect_count > 0 && bsearch(&(uint64_t){hash_of(key)}, state->suspects, state->suspect_count,
-                                               sizeof *state->suspects, compare_hashes) != NULL;
+                                               sizeof *state->suspects, cake__compare_u64) != NULL;
 }
 
 static void enqueue(cake__service_state_t *state, const cake_change_t *change)
@@ -334,26 +329,32 @@ void cake__updates_end_apply(cake__service_state_t *state)
         adapt_limit(state->service, job);
 }
 
-/* A state in memory starts over after a failure, so only the keys identify the changes of the failed batch. A failure
- * at another key than before shows progress, and shortens the delay of the retry. */
-void cake__updates_fail_apply(cake__service_state_t *state)
+/* A state in memory starts over after a failure, so only the keys identify the changes of the failed batch. */
+static void note_suspects(cake__service_state_t *state, cake__reader_t *reader)
+{
+    cake__updates_forget_suspects(state);
+    state->suspects = cake__malloc(state->service->store->alloc, state->job.count * sizeof *state->suspects);
+    if (state->suspects == NULL)
+        return;
+    while (state->suspect_count < state->job.count)
+        state->suspects[state->suspect_count++] = hash_of(cake__updates_read_change(state->service, reader).key);
+    cake__sort(state->suspects, state->suspect_count, sizeof *state->suspects, cake__compare_u64);
+}
+
+/* A failure at another key than before shows progress, and shortens the delay of the retry. */
+cake_slice_t cake__updates_fail_apply(cake__service_state_t *state)
 {
     const cake__service_job_t *job = &state->job;
-    const cake_alloc_t *alloc = state->service->store->alloc;
     cake__reader_t reader = cake__reader(job->input.data, job->input.len);
     if (job->count == 1) {
-        const uint64_t key = hash_of(cake__updates_read_change(state->service, &reader).key);
-        state->failures = key == state->failed_key ? state->failures : cake__min_u64(state->failures, 1);
-        state->failed_key = key;
+        const cake_slice_t key = cake__updates_read_change(state->service, &reader).key;
+        state->failures = hash_of(key) == state->failed_key ? state->failures : cake__min_u64(state->failures, 1);
+        state->failed_key = hash_of(key);
+        return key;
     }
-    if (job->count <= 1)
-        return;
-    cake__updates_forget_suspects(state);
-    if ((state->suspects = cake__malloc(alloc, job->count * sizeof *state->suspects)) == NULL)
-        return;
-    while (state->suspect_count < job->count)
-        state->suspects[state->suspect_count++] = hash_of(cake__updates_read_change(state->service, &reader).key);
-    cake__sort(state->suspects, state->suspect_count, sizeof *state->suspects, compare_hashes);
+    if (job->count > 1)
+        note_suspects(state, &reader);
+    return cake__slice(NULL, 0);
 }
 
 void cake__updates_forget_suspects(cake__service_state_t *state)

@@ -125,12 +125,6 @@ static void send_part(parts_t *parts, cake__store_shard_t *shard, const uint64_t
     cake__buf_free(&slots);
 }
 
-static int compare_entries(const void *left, const void *right)
-{
-    const uint64_t a = *(const uint64_t *)left, b = *(const uint64_t *)right;
-    return (a > b) - (a < b);
-}
-
 static void send_split(parts_t *parts, cake__sharded_t *keyspace)
 {
     const cake__write_call_t *write = parts->write;
@@ -141,7 +135,7 @@ static void send_split(parts_t *parts, cake__sharded_t *keyspace)
     }
     for (size_t i = 0; i < write->count; i++)
         entries[i] = (uint64_t)cake__shard_of_record(keyspace, write->items[i].value.key)->index << 32 | i;
-    cake__sort(entries, write->count, sizeof *entries, compare_entries);
+    cake__sort(entries, write->count, sizeof *entries, cake__compare_u64);
     for (size_t first = 0, end = 0; first < write->count; first = end) {
         while (end < write->count && entries[end] >> 32 == entries[first] >> 32)
             end++;

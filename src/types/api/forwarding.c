@@ -170,12 +170,6 @@ static void send_part(parts_t *parts, cake__store_shard_t *shard, const uint64_t
     cake__buf_free(&slots);
 }
 
-static int compare_entries(const void *left, const void *right)
-{
-    const uint64_t a = *(const uint64_t *)left, b = *(const uint64_t *)right;
-    return (a > b) - (a < b);
-}
-
 /* The store rejects an atomic write across slots, and explains why. */
 static void on_rejected(const cake_result_t *result, void *arg)
 {
@@ -203,7 +197,7 @@ static void send_documents(parts_t *parts, cake__sharded_t *keyspace)
                                      on_rejected, parts);
         parts->pending += err == 0;
     } else if (err == 0) {
-        cake__sort(entries, count, sizeof *entries, compare_entries);
+        cake__sort(entries, count, sizeof *entries, cake__compare_u64);
         for (size_t first = 0, end = 0; first < count && parts->result.err == 0; first = end) {
             while (end < count && entries[end] >> 32 == entries[first] >> 32)
                 end++;
