@@ -1,4 +1,6 @@
 /* Tests of how moves, readiness and "safe to stop" wait for the states of shard services. */
+#include <datacake/shards.h>
+
 #include "cluster/services_test.h"
 
 static int drain(scene_t *scene, uint16_t id, bool confirm, cake_cluster_outcome_t *outcome)
@@ -46,6 +48,10 @@ static void a_failed_state_cancels_its_move_but_no_repair(void **state)
     const uint64_t version = store_at(&scene.voting, 1)->sharding->version;
     assert_int_equal(count_moves(&scene) + count_local_shards(&scene, 4), 0);
     assert_contains(finding_of(&scene, 4, "service_failed").text, "open has failed: the disk is gone");
+    cake_shards_t *shards;
+    assert_int_equal(cake_cluster_shards(scene.voting.cluster.members[1].node, &shards), 0);
+    assert_true(shards->hosts[3]->has_failing_service && !shards->hosts[2]->has_failing_service);
+    cake_shards_free(shards);
     pass_ms(&scene.voting, 10000);
     assert_int_equal(store_at(&scene.voting, 1)->sharding->version, version);
     crash(&scene.voting, 3);
@@ -117,6 +123,32 @@ static void a_node_is_not_safe_to_stop_while_the_queries_of_the_others_fail(void
     assert_contains(finding_of(&scene, 2, "service_failed").text, "query has failed");
     assert_int_not_equal(await_signal(&scene, 1, CAKE_SIGNAL_SAFE_TO_STOP, NULL), 0);
     assert_int_equal(await_signal(&scene, 2, CAKE_SIGNAL_SAFE_TO_STOP, NULL), 0);
+    voting_close(&scene.voting);
+}
+
+static void a_call_fails_without_delay_after_the_loss_of_most_disks(void **state)
+{
+    scene_t scene = {0};
+    scene_open(&scene, 3, 3);
+    write_keys(&scene, 1, 0, KEYS, 1, 0);
+    for (int id = 2; id <= 3; id++) {
+        crash(&scene.voting, id);
+        cake_storage_close(scene.voting.cluster.members[id].storage);
+        scene.voting.cluster.members[id].storage = NULL;
+        lose_disk(&scene.voting, id);
+    }
+    restart_serving(&scene, 2);
+    restart_serving(&scene, 3);
+    pass_ms(&scene.voting, 20000);
+    for (int id = 1; id <= 2; id++) {
+        const uint64_t start_ms = now_ms(&scene.voting);
+        const found_t found = call_all(&scene, id);
+        assert_int_equal(found.missing, SHARDS);
+        assert_contains(found.message, "too few replicas remain for a quorum");
+        assert_contains(found.message, "node 2: the replica is lost");
+        assert_in_range(now_ms(&scene.voting) - start_ms, 0, 500); /* This is virtual time. */
+    }
+    assert_int_equal(call_with(&scene, 1, (cake_shard_call_t){.level = CAKE_NONE}).with_version[1], KEYS);
     voting_close(&scene.voting);
 }
 
@@ -221,6 +253,7 @@ int main(void)
         cmocka_unit_test(a_confirmed_drain_ends_although_the_new_states_fail),
         cmocka_unit_test(a_document_that_fails_on_all_replicas_blocks_no_drain),
         cmocka_unit_test(a_node_is_not_safe_to_stop_while_the_queries_of_the_others_fail),
+        cmocka_unit_test(a_call_fails_without_delay_after_the_loss_of_most_disks),
         cmocka_unit_test(a_call_on_a_starting_node_waits_for_the_news_of_the_replicas),
         cmocka_unit_test(only_a_confirmed_drain_moves_shards_to_a_node_without_the_service),
         cmocka_unit_test(a_drain_prefers_a_node_with_the_service),

@@ -15,22 +15,9 @@
 
 _Static_assert(sizeof((cake_shard_nodes_t){0}).ids / sizeof(uint16_t) == CAKE__MEMBERS_MAX, "a list has all members");
 
-/* The causal length shows a new disk only late in a join. Shards are placed only on nodes that have joined, so a node
- * that is still joining has a new disk too. */
-static bool has_other_disk(const cake__peer_t *peer, uint32_t disk)
-{
-    return peer->length / CAKE__DISK_STEP + 1 > disk || (peer->actor != 0 && !peer->is_joined);
-}
-
 cake__members_t cake__shard_members_up(const cake__store_shard_t *shard)
 {
-    cake__members_t up = cake__shard_live_members(shard);
-    for (unsigned i = 0; i < shard->layout.count; i++) {
-        const cake__peer_t *peer = cake__shard_peer(shard, i);
-        if (peer != NULL && has_other_disk(peer, shard->layout.members[i].disk))
-            up &= ~(1u << i);
-    }
-    return up;
+    return cake__shard_live_members(shard) & ~cake__shard_replaced_members(shard);
 }
 
 cake_shard_state_t cake__shard_health(const cake__store_shard_t *shard, cake__members_t up)
@@ -258,6 +245,7 @@ static void add_host(status_t *status, const cake__cluster_parts_t *parts, const
         host->capacity_bytes = report->capacity_bytes;
         for (size_t i = 0; i < report->copy_count; i++) {
             host->documents += report->copies[i].live;
+            host->has_failing_service |= report->copies[i].services.declines;
             host->bytes += cake__copy_bulk(report, report->copies[i].number).bytes;
         }
     }

@@ -126,6 +126,9 @@ static void advise_on_node(const json_t *node)
     if (is_so(node, "lacks_room"))
         printf("A shard lacks a replica, but does not fit on the disk of node %lld. Free disk space, or add a node.\n",
                id);
+    if (is_so(node, "failing_service"))
+        printf("Node %lld declines shards, because a shard service fails there. For the cause, run: datacake doctor\n",
+               id);
     if (!is_so(node, "responded") && is_so(node, "leaving") && number_of(node, "shards") > 0)
         printf("Node %lld is down, and its shards are not moving. Start the node, add a node in its data center, or "
                "run: datacake forget %lld\n",
@@ -142,7 +145,7 @@ static void print_store(const json_t *store)
     printf("\n%s\n", is_so(store, "moves_pending") ? "Moves are pending." : "No move is pending.");
     json_array_foreach(json_object_get(store, "nodes"), i, item)
     {
-        if (!is_so(store, "moves_pending") || is_so(item, "lacks_room"))
+        if (!is_so(store, "moves_pending") || is_so(item, "lacks_room") || is_so(item, "failing_service"))
             advise_on_node(item);
     }
 }

@@ -78,6 +78,7 @@ class ShardHost:
     :param capacity_bytes: The capacity of the node, or 0 if it is unknown.
     :param size_bytes: The estimated size of the keys and values in the node's shards.
     :param lacks_room: ``True`` if a shard lacks a replica, and would be copied to this node if its disk had room.
+    :param failing_service: ``True`` if the node declines shards, because a shard service has failed to build a state.
     """
 
     shards: int
@@ -88,6 +89,7 @@ class ShardHost:
     capacity_bytes: int
     size_bytes: int = 0
     lacks_room: bool = False
+    failing_service: bool = False
 
 
 @dataclasses.dataclass(frozen=True)
@@ -123,7 +125,7 @@ def read_shards(runtime: Runtime) -> Shards:
     try:
         keyspaces = {_c.text(c.name): _read_keyspace(c) for c in out[0].keyspaces[0:out[0].keyspace_count]}
         nodes = {c.node_id: ShardHost(c.shards, c.is_leaving, c.has_responded, c.is_full, c.documents, c.capacity_bytes,
-                                      c.bytes, c.lacks_room)
+                                      c.bytes, c.lacks_room, c.has_failing_service)
                  for c in out[0].hosts[0:out[0].host_count]}
         return Shards(out[0].has_pending_moves, keyspaces, nodes)
     finally:

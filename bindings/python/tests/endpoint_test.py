@@ -86,5 +86,7 @@ class Endpoint(unittest.TestCase):
                 Node(1, **settings)
         with self.assertRaisesRegex(TypeError, "http must be a str"):
             Node(1, http=8001)
+        with self.assertRaisesRegex(datacake.InvalidError, "http must be an address"):
+            Node(1, http="")
         with Node(1) as node:
             self.assertIsNone(node.http_address)

@@ -12,6 +12,7 @@
 #include "store/documents/lane.h"
 #include "store/replicas/features.h"
 #include "store/services/services.h"
+#include "store/sharding/levels.h"
 #include "store/sharding/poll.h"
 #include "store/wire/wire.h"
 
@@ -251,7 +252,8 @@ static void take_answer(call_t *call, part_t *part, uint16_t node_id, cake_slice
     end_part(call, part);
 }
 
-/* Only the replica itself can say that another replica would fail in the same way. */
+/* An invalid request and an answer that is too large end the part, because the other replicas would fail too. The same
+ * errors of the transport say nothing about other replicas. */
 static void take_result(attempt_t *attempt, int err, cake_slice_t body, bool is_from_replica)
 {
     call_t *call = attempt->call;
@@ -379,6 +381,20 @@ static uint64_t epoch_of(const call_t *call, const part_t *part)
     return call->sharded != NULL ? shard_of(call, part)->layout.epoch : 0;
 }
 
+static cake__members_t lost_members(const cake__store_shard_t *shard)
+{
+    return cake__layout_with(&shard->layout, CAKE__MEMBER_LOST) | cake__shard_replaced_members(shard);
+}
+
+/* No barrier can pass in such a shard until an operator accepts the loss. */
+static bool has_lost_quorum(const call_t *call, const part_t *part)
+{
+    const cake__store_shard_t *shard = shard_of(call, part);
+    return shard != NULL && call->request.level == CAKE_QUORUM && shard->layout.load == 0 &&
+           !cake__keyspace_tolerates_loss(&shard->keyspace->definition) && lost_members(shard) != 0 &&
+           !cake__shard_suffices(shard, CAKE_QUORUM, cake__layout_counted(&shard->layout) & ~lost_members(shard));
+}
+
 static void name_absent_replicas(const call_t *call, part_t *part)
 {
     const cake__store_shard_t *shard = shard_of(call, part);
@@ -391,7 +407,7 @@ static void name_absent_replicas(const call_t *call, part_t *part)
         const cake__shard_member_t *member = &shard->layout.members[i];
         const cake__peer_t *peer = cake__shard_peer(shard, i);
         const int err = part->answer.err != 0 ? part->answer.err : CAKE_ENOTENOUGHNODES;
-        if ((member->flags & CAKE__MEMBER_LOST) != 0)
+        if (cake__members_have(lost_members(shard), i))
             add_cause(part, member->node_id, err, cake__slice_str("the replica is lost"));
         else if ((member->flags & CAKE__MEMBER_CURRENT) != 0 && peer != NULL && !cake__peer_is_there(peer))
             add_cause(part, member->node_id, err, cake__slice_str("the node is down"));
@@ -442,6 +458,12 @@ static void advance_part(call_t *call, part_t *part, uint64_t now_ns)
 {
     if (!part->is_done && now_ns >= call->request.deadline_ns)
         give_up(call, part);
+    if (!part->is_done && now_ns >= part->due_ns && part->tried_count > 0 && has_lost_quorum(call, part)) {
+        part->is_new_pass = true;
+        add_cause(part, 0, CAKE_ENOTENOUGHNODES, cake__slice_str("too few replicas remain for a quorum"));
+        name_absent_replicas(call, part);
+        end_part(call, part);
+    }
     while (!part->is_done && now_ns >= part->due_ns && call->results.err == 0) {
         const choice_t choice = choose_replica(call, part);
         part->may_repeat |= !choice.is_found && choice.awaits_gossip;

@@ -171,6 +171,22 @@ cake__members_t cake__shard_live_members(const cake__store_shard_t *shard)
     return live & ~cake__layout_with(&shard->layout, CAKE__MEMBER_SET_ASIDE);
 }
 
+/* The causal length shows a new disk only late in a join. Shards are placed only on nodes that have joined, so a node
+ * that is still joining has a new disk too. */
+cake__members_t cake__shard_replaced_members(const cake__store_shard_t *shard)
+{
+    const cake_store_t *store = shard->store;
+    const bool knows_own_disk = store->sharding->disk != 0 || !store->is_joined;
+    cake__members_t replaced = knows_own_disk ? cake__layout_find(&shard->layout, store->node->id) & ~shard->own : 0;
+    for (unsigned i = 0; i < shard->layout.count; i++) {
+        const cake__peer_t *peer = cake__shard_peer(shard, i);
+        if (peer != NULL && (peer->length / CAKE__DISK_STEP + 1 > shard->layout.members[i].disk ||
+                             (peer->actor != 0 && !peer->is_joined)))
+            replaced |= 1u << i;
+    }
+    return replaced;
+}
+
 bool cake__shard_receives(const cake__store_shard_t *shard)
 {
     return (shard->own & cake__layout_receivers(&shard->layout)) != 0 && !shard->held->is_erasing;

@@ -235,6 +235,9 @@ bool cake__shard_receives(const cake__store_shard_t *shard);
 /* Returns whether this node is a voter. Unlike cake__shard_is_local, the result is also true during a load. */
 bool cake__shard_is_voter(const cake__store_shard_t *shard);
 
+/* Returns the members whose nodes have another disk than the layout names. */
+cake__members_t cake__shard_replaced_members(const cake__store_shard_t *shard);
+
 /* Returns whether the shard has lost most or all of its replicas, and waits for an operator to accept that loss. */
 bool cake__shard_is_lost(const cake__store_shard_t *shard);
 

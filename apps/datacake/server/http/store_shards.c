@@ -69,10 +69,11 @@ static json_t *describe_keyspace(const cake_sharded_keyspace_t *keyspace)
 
 static json_t *describe_host(const cake_shard_host_t *host)
 {
-    return json_pack("{s:i,s:b,s:i,s:I,s:I,s:b,s:b,s:I,s:b}", "id", (int)host->node_id, "responded",
+    return json_pack("{s:i,s:b,s:i,s:I,s:I,s:b,s:b,s:I,s:b,s:b}", "id", (int)host->node_id, "responded",
                      host->has_responded, "shards", (int)host->shards, "documents", (json_int_t)host->documents,
                      "capacity_bytes", (json_int_t)host->capacity_bytes, "full", host->is_full, "leaving",
-                     host->is_leaving, "bytes", (json_int_t)host->bytes, "lacks_room", host->lacks_room);
+                     host->is_leaving, "bytes", (json_int_t)host->bytes, "lacks_room", host->lacks_room,
+                     "failing_service", host->has_failing_service);
 }
 
 json_t *store_shards_describe(const cake_shards_t *shards)

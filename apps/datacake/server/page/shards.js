@@ -79,8 +79,10 @@ function shareOf(node, shards) {
   return { ...node, held: having("replicas"), arriving: having("incoming"), erasing: having("former") };
 }
 
-const nodeStatus = ({ responded, leaving, full, lacks_room }) => !responded ? badge("No response", "critical")
-  : leaving ? badge("Leaving", "info") : full || lacks_room ? badge("Disk too full", "warning") : badge("Up", "ok");
+const nodeStatus = ({ responded, leaving, full, lacks_room, failing_service }) =>
+  !responded ? badge("No response", "critical")
+  : leaving ? badge("Leaving", "info") : full || lacks_room ? badge("Disk too full", "warning")
+  : failing_service ? badge("Service fails", "warning") : badge("Up", "ok");
 
 function nodeMoves({ arriving, erasing }) {
   if (arriving.length + erasing.length === 0) return "–";

@@ -774,6 +774,8 @@ def _endpoint_settings(address: str | None, token_file: Path | None) -> tuple[An
         return None
     if not isinstance(address, str):
         raise TypeError(f"http must be a str such as '127.0.0.1:8001', not {type(address).__name__}")
+    if not address or "\0" in address:
+        raise errors.InvalidError(f"http must be an address such as '127.0.0.1:8001', not {address!r}")
     if missing := lib.endpoint_missing_packages():
         raise errors.InvalidError(f"this build of datacake has no HTTP endpoint; on Debian, run apt install "
                                   f"{_c.text(missing)}, and then pip install --force-reinstall --no-cache-dir again")
