@@ -25,10 +25,8 @@ static const flag_t flags[] = {
      "Selects what the clients test: store (documents, data types and registers), merging (only data types), "
      "groups (Raft groups), consistent (consistent Redis databases), sharded (sharded databases), sharded-store "
      "(sharded keyspaces), services (shard services) or operator (operations on the cluster). With groups, consistent, "
-     "sharded and operator, the "
-     "defaults are 30 seconds, the memory backend and no writes to the store. With sharded-store and services, the "
-     "default is 30 "
-     "seconds. Default: store."},
+     "sharded and operator, the defaults are 30 seconds, the memory backend and no writes to the store. With "
+     "sharded-store and services, the default is 30 seconds. Default: store."},
     {"faults", "LIST",
      "Limits the faults that a seed may inject to a comma-separated list such as loss,crash. The words all and none "
      "are also accepted, and all omits alloc and catastrophe. Default: all."},

@@ -137,8 +137,8 @@ void cake__services_free(cake__trial_t *trial);
 
 /* ---- service_clients.c ---- */
 
-void cake__service_clients_start(
-    cake__trial_t *trial); /* The clients run during the faults, or while is_calm is set. */
+/* The clients run during the faults, or while is_calm is set. */
+void cake__service_clients_start(cake__trial_t *trial);
 void cake__service_clients_free(cake__trial_t *trial);
 
 /* ---- check_services.c ---- */
