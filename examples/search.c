@@ -132,7 +132,7 @@ static void merge(int err, const char *message, const cake_shard_answer_t *const
     for (size_t i = 0; i < kept; i++)
         len += (size_t)sprintf(text + len, "%s\n", hits[i] + 11);
     if (err != 0)
-        cake_rpc_fail(call, err, message);
+        cake_rpc_fail(call, err == CAKE_EUNAVAILABLE ? CAKE_ENOTENOUGHNODES : err, message); /* The status is 503. */
     else
         cake_rpc_reply(call, text, len);
 }
