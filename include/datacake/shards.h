@@ -112,8 +112,8 @@ typedef struct cake_shard_host {
     uint64_t bytes;
     /* This member is true if a shard lacks a replica, and would be copied to this node if its disk had enough room. */
     bool lacks_room;
-    /* This member is true if the node declines shards, because a shard service has recently failed to build a state. */
-    bool has_failing_service;
+    /* The node declines the shards of this many keyspaces, because a shard service has recently failed there. */
+    uint64_t declined_keyspaces;
 } cake_shard_host_t;
 
 /* This struct describes all sharded keyspaces. Without such a keyspace, both arrays are empty. */

@@ -50,7 +50,7 @@ static void a_failed_state_cancels_its_move_but_no_repair(void **state)
     assert_contains(finding_of(&scene, 4, "service_failed").text, "open has failed: the disk is gone");
     cake_shards_t *shards;
     assert_int_equal(cake_cluster_shards(scene.voting.cluster.members[1].node, &shards), 0);
-    assert_true(shards->hosts[3]->has_failing_service && !shards->hosts[2]->has_failing_service);
+    assert_true(shards->hosts[3]->declined_keyspaces == 1 && shards->hosts[2]->declined_keyspaces == 0);
     cake_shards_free(shards);
     pass_ms(&scene.voting, 10000);
     assert_int_equal(store_at(&scene.voting, 1)->sharding->version, version);

@@ -245,10 +245,11 @@ static void add_host(status_t *status, const cake__cluster_parts_t *parts, const
         host->capacity_bytes = report->capacity_bytes;
         for (size_t i = 0; i < report->copy_count; i++) {
             host->documents += report->copies[i].live;
-            host->has_failing_service |= report->copies[i].services.declines;
             host->bytes += cake__copy_bulk(report, report->copies[i].number).bytes;
         }
     }
+    for (const cake__sharded_t *sharded = parts->store->sharded; sharded != NULL; sharded = sharded->next)
+        host->declined_keyspaces += cake__survey_services(report, sharded->definition.first).declines;
     if (peer == NULL || peer->is_replica || host->shards > 0)
         status->host_list[status->public.host_count++] = host;
 }

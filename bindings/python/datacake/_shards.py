@@ -125,7 +125,7 @@ def read_shards(runtime: Runtime) -> Shards:
     try:
         keyspaces = {_c.text(c.name): _read_keyspace(c) for c in out[0].keyspaces[0:out[0].keyspace_count]}
         nodes = {c.node_id: ShardHost(c.shards, c.is_leaving, c.has_responded, c.is_full, c.documents, c.capacity_bytes,
-                                      c.bytes, c.lacks_room, c.has_failing_service)
+                                      c.bytes, c.lacks_room, c.declined_keyspaces > 0)
                  for c in out[0].hosts[0:out[0].host_count]}
         return Shards(out[0].has_pending_moves, keyspaces, nodes)
     finally:

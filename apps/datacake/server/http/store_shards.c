@@ -73,7 +73,7 @@ static json_t *describe_host(const cake_shard_host_t *host)
                      host->has_responded, "shards", (int)host->shards, "documents", (json_int_t)host->documents,
                      "capacity_bytes", (json_int_t)host->capacity_bytes, "full", host->is_full, "leaving",
                      host->is_leaving, "bytes", (json_int_t)host->bytes, "lacks_room", host->lacks_room,
-                     "failing_service", host->has_failing_service);
+                     "failing_service", host->declined_keyspaces > 0);
 }
 
 json_t *store_shards_describe(const cake_shards_t *shards)
