@@ -403,6 +403,62 @@ static void a_shard_with_a_slow_reader_catches_up_under_steady_overwrites(void *
     voting_close(&voting);
 }
 
+/* This backend shows a batch to its readers, and then delays the return of the write. */
+typedef struct {
+    refusing_t wrapper;
+    voting_t *voting;
+    indexer_t *indexer; /* This indexer gets its credit during the next write, unless it is NULL. */
+    cake_gate_t gate;
+    bool was_early;
+} slow_commit_t;
+
+static void end_delay(void *arg)
+{
+    slow_commit_t *slow = arg;
+    cake_env_t *env = store_at(slow->voting, 1)->env;
+    slow->was_early = slow->indexer->shards[0].is_caught_up && count_versions(slow->indexer, 1) < KEYS;
+    slow->indexer = NULL;
+    env->ops->gate_open(env, &slow->gate);
+}
+
+static int write_slowly(cake_storage_t *storage, const cake_batch_t *batch)
+{
+    slow_commit_t *slow = (slow_commit_t *)(uintptr_t)storage->ops;
+    const int err = slow->wrapper.inner->write(storage, batch);
+    if (slow->indexer == NULL || batch->write_count == 0)
+        return err;
+    cake__world_t *world = slow->voting->cluster.world;
+    cake_env_t *env = store_at(slow->voting, 1)->env;
+    assert_int_equal(cake_watch_grant(slow->indexer->watch, 1000), 0);
+    env->ops->gate_init(env, &slow->gate);
+    cake__world_at(world, cake__world_now_ns(world) + 500 * CAKE_NS_PER_MS, end_delay, slow);
+    env->ops->gate_wait(env, &slow->gate);
+    env->ops->gate_destroy(env, &slow->gate);
+    return err;
+}
+
+static void a_shard_has_not_caught_up_without_a_document_whose_commit_is_running(void **state)
+{
+    voting_t voting = {0};
+    indexer_t indexer = {.only_local = true};
+    slow_commit_t slow = {.voting = &voting};
+    sharded_open(&voting, 1, 1, 1, NULL);
+    write_all(&voting, 1, 0);
+    crash(&voting, 1);
+    refuse_documents(voting.cluster.members[1].storage, &slow.wrapper, 0);
+    slow.wrapper.ops.write = write_slowly;
+    slow.wrapper.ops.flags &= ~(uint32_t)CAKE_STORAGE_INLINE;
+    restart(&voting, 1);
+    pass_ms(&voting, 5000);
+    follow(&voting, 1, &indexer, 1);
+    slow.indexer = &indexer;
+    write_key(&voting, KEYS - 1, 2, 0);
+    pass_ms(&voting, 500);
+    assert_true(slow.indexer == NULL && !slow.was_early);
+    assert_current(&voting, 1, &indexer);
+    voting_close(&voting);
+}
+
 static void a_replica_with_a_full_disk_has_not_caught_up_and_comes_last(void **state)
 {
     voting_t voting = {0};
@@ -586,6 +642,7 @@ int main(void)
         cmocka_unit_test(a_node_that_is_cut_off_has_not_caught_up),
         cmocka_unit_test(a_shard_has_not_caught_up_without_a_document_that_keeps_changing),
         cmocka_unit_test(a_shard_with_a_slow_reader_catches_up_under_steady_overwrites),
+        cmocka_unit_test(a_shard_has_not_caught_up_without_a_document_whose_commit_is_running),
         cmocka_unit_test(a_replica_with_a_full_disk_has_not_caught_up_and_comes_last),
         cmocka_unit_test(an_unsharded_keyspace_is_one_local_shard),
         cmocka_unit_test(watches_continue_after_a_deletion),

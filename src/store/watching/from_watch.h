@@ -48,6 +48,7 @@ typedef struct cake__from_watch {
 
     uint64_t round_count;    /* This many rounds have begun. */
     uint64_t complete_round; /* This is the number of the latest round without gaps, or 0. */
+    bool awaits_commit;      /* The round has omitted a row that the running commit may have written. */
     struct {
         uint64_t sweeps; /* The mark first waits until this many sweeps of the keyspace have ended. */
         uint64_t round;  /* It then waits for a complete round with at least this number, unless the number is 0. */

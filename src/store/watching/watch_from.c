@@ -256,6 +256,7 @@ static void tell_rows(cake__from_watch_t *watch)
             !record->is_tombstone && (row->record.is_tombstone || cake__value_expires_ms(&value) == CAKE__GONE_MS);
         const bool is_omitted = !cake__dot_equal(row->record.dot, record->dot) || is_wiped;
         watch->round.has_gaps |= is_omitted;
+        watch->awaits_commit |= is_omitted && watch->owner.step != NULL && watch->keyspace->change != NULL;
         if (is_omitted || cake__id_clears(&record->id))
             continue;
         cake_change_t change = cake__change_of(watch->keyspace, record, &value);
@@ -387,10 +388,18 @@ static int check_position(cake__from_watch_t *watch)
     return watch->is_stopped || watch->state != CAKE__WATCH_RESUMED || is_ahead(watch) ? 0 : end_resuming(watch);
 }
 
-/* Begins the next round, once the last one has been reported. After CAKE_ENOMEM, the caller retries later. */
+/* Begins the next round, once the last one has been reported. After CAKE_ENOMEM, the caller retries later.
+ *
+ * The backend shows a row before its commit has changed the set. If the last round has omitted such a row, a round or a
+ * live watch before that commit would lack the document without having a gap, and would pass a mark. */
 static int begin_round(cake__from_watch_t *watch)
 {
     const cake__context_t *now = cake__keyspace_context(watch->keyspace);
+    watch->awaits_commit &= watch->keyspace->change != NULL;
+    if (watch->awaits_commit) { /* The commit wakes the watch, but a failed batch does not. */
+        cake__timer_arm_ms(watch->keyspace->store->env, &watch->timer, RETRY_MS);
+        return 0;
+    }
     int err = check_position(watch);
     if (err != 0 || watch->is_stopped || watch->state <= CAKE__WATCH_RESUMED)
         return err;
@@ -610,6 +619,7 @@ void cake__watches_commit(cake__held_t *keyspace)
     {
         cake__from_watch_t *watch = CAKE_CONTAINER_OF(link, cake__from_watch_t, link);
         take_credit(watch);
+        watch->awaits_commit = false;
         if (watch->state == CAKE__WATCH_LIVE && (told == NULL || !takes_commit(watch, told, count) || is_killing))
             fall_behind(watch);
         else if (watch->state == CAKE__WATCH_LIVE)
