@@ -39,6 +39,12 @@ uint32_t cake__shard_count_live(const cake__store_shard_t *shard, cake_consisten
     return missing < required ? required - missing : 0;
 }
 
+uint32_t cake__shard_counted(const cake__store_shard_t *shard, cake_consistency_t level, cake__members_t responded)
+{
+    const uint32_t required = cake__shard_required(shard, level);
+    return required - (uint32_t)cake__min_u64(count_missing(shard, level, responded), required);
+}
+
 cake_consistency_t cake__forwarded_level(const cake__forwarded_t *request, cake_consistency_t level)
 {
     const cake__layout_t *layout = &request->shard->layout;
@@ -81,7 +87,7 @@ int cake__shard_choose(const cake__store_shard_t *shard, cake_consistency_t leve
         }
         if (least == UINT32_MAX) {
             result->required = cake__shard_required(shard, level);
-            result->live = result->required - (uint32_t)cake__min_u64(missing, result->required);
+            result->live = cake__shard_counted(shard, level, *chosen);
             return CAKE_ENOTENOUGHNODES;
         }
         CAKE_ASSERT(cake__members_have(usable & ~*chosen, best));

@@ -21,6 +21,9 @@ int cake__shard_choose(const cake__store_shard_t *shard, cake_consistency_t leve
 /* Returns the number of responses that the level requires from the current replicas. */
 uint32_t cake__shard_required(const cake__store_shard_t *shard, cake_consistency_t level);
 
+/* Returns how many of the required responses these members give. */
+uint32_t cake__shard_counted(const cake__store_shard_t *shard, cake_consistency_t level, cake__members_t responded);
+
 /* Returns how many of the required responses the live members can give to a request that runs on this voter. */
 uint32_t cake__shard_count_live(const cake__store_shard_t *shard, cake_consistency_t level, uint16_t voter);
 

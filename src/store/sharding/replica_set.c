@@ -65,9 +65,11 @@ static void write_remove(cake__write_call_t *write, uint16_t node_id)
 
 static void write_count(const cake__write_call_t *write, cake_result_t *result)
 {
-    const cake__members_t counted = result->err == 0 ? write->responded : write->responded & counted_members(write);
-    result->responses = write->level == CAKE_NONE ? 0 : cake__members_count(counted) + (write->level > CAKE_THREE);
+    result->responses =
+        write->level == CAKE_NONE ? 0 : cake__members_count(write->responded) + (write->level > CAKE_THREE);
     result->required = cake__shard_required(write->shard, write->level);
+    if (result->err == CAKE_ECONSISTENCY) /* A replica that is still copying the shard responds, but does not count. */
+        result->responses = cake__shard_counted(write->shard, write->level, counted_members(write));
 }
 
 static void write_explain(const cake__write_call_t *write, cake_result_t *result, char text[CAKE__SHARD_TEXT_MAX])
