@@ -302,7 +302,9 @@ void cake__trial_groups_plan(cake__trial_t *trial)
         all->machines[all->options.machine_count++] = *cake_redis_machine();
     if (cake__has_sharded_workload(trial))
         all->machines[all->options.machine_count++] = *cake_redis_shard_machine();
-    all->options.timeout_ms = 4000 + draw_below(trial, 6000);
+    /* The first request to a group must have time for the creation of that group, a split vote and a session. */
+    all->options.timeout_ms =
+        cake__max_u64(4000, 32 * (trial->plan.latency_max_ns / CAKE_NS_PER_MS)) + draw_below(trial, 6000);
     all->options.replace_after_ms = 500 + draw_below(trial, 8000);
     all->options.snapshot_after_bytes = UINT64_C(128) * trial->plan.crowd << draw_below(trial, 8);
     all->has_eager_windows = all->options.timeout_ms % 2 == 0;
