@@ -148,6 +148,12 @@ static void a_call_fails_without_delay_after_the_loss_of_most_disks(void **state
         assert_contains(found.message, "node 2: the replica is lost");
         assert_in_range(now_ms(&scene.voting) - start_ms, 0, 500); /* This is virtual time. */
     }
+    const cake_consistency_t levels[] = {CAKE_LOCAL_QUORUM, CAKE_EACH_QUORUM, CAKE_ALL};
+    for (size_t i = 0; i < CAKE_COUNT_OF(levels); i++) {
+        const uint64_t start_ms = now_ms(&scene.voting);
+        assert_contains(call_with(&scene, 1, (cake_shard_call_t){.level = levels[i]}).message, "too few replicas");
+        assert_in_range(now_ms(&scene.voting) - start_ms, 0, 500);
+    }
     assert_int_equal(call_with(&scene, 1, (cake_shard_call_t){.level = CAKE_NONE}).with_version[1], KEYS);
     voting_close(&scene.voting);
 }

@@ -386,13 +386,17 @@ static cake__members_t lost_members(const cake__store_shard_t *shard)
     return cake__layout_with(&shard->layout, CAKE__MEMBER_LOST) | cake__shard_replaced_members(shard);
 }
 
-/* No barrier can pass in such a shard until an operator accepts the loss. */
+/* Returns whether the call needs replicas that are lost, in a shard that has lost its majority. Only an operator can
+ * repair such a shard, so waiting for the timeout would not help. */
 static bool has_lost_quorum(const call_t *call, const part_t *part)
 {
     const cake__store_shard_t *shard = shard_of(call, part);
-    return shard != NULL && call->request.level == CAKE_QUORUM && shard->layout.load == 0 &&
-           !cake__keyspace_tolerates_loss(&shard->keyspace->definition) && lost_members(shard) != 0 &&
-           !cake__shard_suffices(shard, CAKE_QUORUM, cake__layout_counted(&shard->layout) & ~lost_members(shard));
+    if (shard == NULL || call->request.level <= CAKE_THREE || shard->layout.load != 0 ||
+        cake__keyspace_tolerates_loss(&shard->keyspace->definition))
+        return false;
+    const cake__members_t lost = lost_members(shard), remaining = cake__layout_counted(&shard->layout) & ~lost;
+    return lost != 0 && !cake__shard_suffices(shard, CAKE_QUORUM, remaining) &&
+           !cake__shard_suffices(shard, level_for(call, shard), remaining);
 }
 
 static void name_absent_replicas(const call_t *call, part_t *part)
@@ -403,11 +407,12 @@ static void name_absent_replicas(const call_t *call, part_t *part)
         add_cause(part, 0, CAKE_EUNAVAILABLE, cake__slice_str(cake__shard_say_closed(shard, text)));
         return;
     }
+    const cake__members_t lost = shard != NULL ? lost_members(shard) : 0;
     for (unsigned i = 0; shard != NULL && i < shard->layout.count; i++) {
         const cake__shard_member_t *member = &shard->layout.members[i];
         const cake__peer_t *peer = cake__shard_peer(shard, i);
         const int err = part->answer.err != 0 ? part->answer.err : CAKE_ENOTENOUGHNODES;
-        if (cake__members_have(lost_members(shard), i))
+        if (cake__members_have(lost, i))
             add_cause(part, member->node_id, err, cake__slice_str("the replica is lost"));
         else if ((member->flags & CAKE__MEMBER_CURRENT) != 0 && peer != NULL && !cake__peer_is_there(peer))
             add_cause(part, member->node_id, err, cake__slice_str("the node is down"));
