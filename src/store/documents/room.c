@@ -32,8 +32,9 @@ static int stage(cake__task_t *task, cake__set_change_t *change)
         if (!cake_orswot_get(room->keyspace->set, &id, &record))
             break;
     }
-    if (room->refused_len > sizeof value && room->large_value == NULL)
-        room->large_value = cake__calloc(room->keyspace->store->alloc, 1, room->refused_len);
+    if (room->refused_len > sizeof value && room->large_value == NULL &&
+        (room->large_value = cake__calloc(room->keyspace->store->alloc, 1, room->refused_len)) == NULL)
+        return CAKE_ENOMEM;
     const cake_write_t put = {.kind = CAKE_WRITE_PUT,
                               .keyspace = cake__slice_str(room->keyspace->name),
                               .key = cake__slice(room->key, room->key_len),
