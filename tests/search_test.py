@@ -46,8 +46,9 @@ class Node(Server):
         if node_id == HUNG_NODE:
             library, source = directory / "hang_disk.so", pathlib.Path(__file__).with_name("hang_disk.c")
             subprocess.run(["cc", "-shared", "-fPIC", "-o", library, source], check=True)
+            sanitizer = self.environment.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"
             self.environment = self.environment | {"LD_PRELOAD": str(library), "HANG_DISK": str(directory / "hang"),
-                                                   "ASAN_OPTIONS": "verify_asan_link_order=0"}
+                                                   "ASAN_OPTIONS": sanitizer}
         self.start()
 
     def start(self):

@@ -407,7 +407,7 @@ static void a_shard_with_a_slow_reader_catches_up_under_steady_overwrites(void *
 typedef struct {
     refusing_t wrapper;
     voting_t *voting;
-    indexer_t *indexer; /* This indexer gets its credit during the next write, unless it is NULL. */
+    indexer_t *indexer; /* If this is set, the indexer receives credit in the middle of the next commit. */
     cake_gate_t gate;
     bool was_early;
 } slow_commit_t;

@@ -211,29 +211,29 @@ bool cake__stamps_told(cake__peer_t *peer, uint64_t sent_ns, uint64_t wall_ms, u
     return store->was_behind && !was_behind;
 }
 
-bool cake__stamps_refuse(const cake__peer_t *peer)
+/* Returns whether a node with this wall clock refuses what the peer writes now. The time 0 stands for unknown. */
+static bool is_refused_at(const cake__peer_t *writer, uint64_t wall_ms)
 {
-    const cake_store_t *store = peer->store;
-    cake_hlc_t next = cake_hlc_from_parts(wall_ms_of(peer), 0);
-    return !peer->leads && cake_clock_is_too_far_ahead(cake_node_clock(store->node), cake__stamps_wall_ms(store), next);
+    const cake_hlc_t next = cake_hlc_from_parts(wall_ms_of(writer), 0);
+    return !writer->leads && wall_ms != 0 &&
+           cake_clock_is_too_far_ahead(cake_node_clock(writer->store->node), wall_ms, next);
 }
 
-static bool is_refused_by(const cake__peer_t *writer, const cake__peer_t *reader)
+bool cake__stamps_refuse(const cake__peer_t *peer)
 {
-    return !writer->leads && wall_ms_of(reader) != 0 &&
-           cake_clock_is_too_far_ahead(cake_node_clock(writer->store->node), wall_ms_of(reader),
-                                       cake_hlc_from_parts(wall_ms_of(writer), 0));
+    return is_refused_at(peer, cake__stamps_wall_ms(peer->store));
 }
 
 bool cake__peer_clock_is_common(const cake__peer_t *peer)
 {
+    const uint64_t wall_ms = wall_ms_of(peer);
     uint32_t live = 1, agreeing = !cake__stamps_refuse(peer) && !cake__stamps_are_refused(peer);
     CAKE_LIST_FOR_EACH(link, &peer->store->peers->all)
     {
         const cake__peer_t *other = CAKE_CONTAINER_OF(link, cake__peer_t, link);
         const bool counts = other->is_replica && cake__peer_is_there(other);
         live += counts;
-        agreeing += counts && !is_refused_by(peer, other) && !is_refused_by(other, peer);
+        agreeing += counts && !is_refused_at(peer, wall_ms_of(other)) && !is_refused_at(other, wall_ms);
     }
     return 2 * agreeing > live;
 }

@@ -43,7 +43,8 @@ bool cake__stamps_told(cake__peer_t *peer, uint64_t sent_ns, uint64_t wall_ms, u
 bool cake__stamps_are_refused(const cake__peer_t *peer);
 /* The other way round. */
 bool cake__stamps_refuse(const cake__peer_t *peer);
-/* Returns whether the peer exchanges writes with most of the live replicas, including this node and the peer itself. */
+/* Returns whether the peer's clock is close enough to exchange writes with a majority of the live replicas. That count
+ * includes this node and the peer. */
 bool cake__peer_clock_is_common(const cake__peer_t *peer);
 /* Whether newest is too far ahead of a stamp that was given at stamped_ns, with all the time that has passed since. */
 bool cake__stamps_outrun(const cake_store_t *store, cake_hlc_t newest, cake_hlc_t stamp, uint64_t stamped_ns);

@@ -31,7 +31,7 @@ static void refuse(cake_store_t *store, cake__service_request_t *request, int er
     request->reply(request, err, cake__slice_str(cause));
 }
 
-/* A probe runs no query, so it cannot show that the queries of a state work again. */
+/* A state whose queries fail must not pass a health probe, which calls no `query` and would therefore succeed. */
 static bool is_refused_probe(const cake__service_state_t *state, const cake__service_request_t *request)
 {
     return request->is_probe && cake__service_state_fails_queries(state);

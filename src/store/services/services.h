@@ -313,7 +313,7 @@ bool cake__updates_begin_keys(cake__service_state_t *state);
 void cake__updates_end_apply(cake__service_state_t *state);
 void cake__updates_end_keys(cake__service_state_t *state);
 
-/* Takes the result of a failed batch. Returns the key of a single change, and otherwise an empty slice. */
+/* Records that `apply` has failed. Returns the key if the batch had only one change, and otherwise an empty slice. */
 cake_slice_t cake__updates_fail_apply(cake__service_state_t *state);
 void cake__updates_forget_suspects(cake__service_state_t *state);
 

@@ -341,7 +341,7 @@ static void note_suspects(cake__service_state_t *state, cake__reader_t *reader)
     cake__sort(state->suspects, state->suspect_count, sizeof *state->suspects, cake__compare_u64);
 }
 
-/* A failure at another key than before shows progress, and shortens the delay of the retry. */
+/* If the batch has failed at a new key, the state has made progress, so the delay of the retry starts short again. */
 cake_slice_t cake__updates_fail_apply(cake__service_state_t *state)
 {
     const cake__service_job_t *job = &state->job;

@@ -31,18 +31,23 @@ uint32_t cake__shard_required(const cake__store_shard_t *shard, cake_consistency
     return cake__layout_missing(&current, &(cake__shard_level_t){level, shard->own, shard->store->sharding->zone}, 0);
 }
 
-uint32_t cake__shard_count_live(const cake__store_shard_t *shard, cake_consistency_t level, uint16_t voter)
+static uint32_t count_given(const cake__store_shard_t *shard, cake_consistency_t level, cake__members_t voter,
+                            cake__members_t responded)
 {
-    const cake__shard_level_t request = {level, cake__layout_find(&shard->layout, voter), shard->store->sharding->zone};
-    const uint32_t missing = cake__layout_missing(&shard->layout, &request, cake__shard_live_members(shard));
+    const cake__shard_level_t request = {level, voter, shard->store->sharding->zone};
+    const uint32_t missing = cake__layout_missing(&shard->layout, &request, responded);
     const uint32_t required = cake__shard_required(shard, level);
     return missing < required ? required - missing : 0;
 }
 
+uint32_t cake__shard_count_live(const cake__store_shard_t *shard, cake_consistency_t level, uint16_t voter)
+{
+    return count_given(shard, level, cake__layout_find(&shard->layout, voter), cake__shard_live_members(shard));
+}
+
 uint32_t cake__shard_counted(const cake__store_shard_t *shard, cake_consistency_t level, cake__members_t responded)
 {
-    const uint32_t required = cake__shard_required(shard, level);
-    return required - (uint32_t)cake__min_u64(count_missing(shard, level, responded), required);
+    return count_given(shard, level, shard->own, responded);
 }
 
 cake_consistency_t cake__forwarded_level(const cake__forwarded_t *request, cake_consistency_t level)

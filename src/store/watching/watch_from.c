@@ -390,8 +390,8 @@ static int check_position(cake__from_watch_t *watch)
 
 /* Begins the next round, once the last one has been reported. After CAKE_ENOMEM, the caller retries later.
  *
- * The backend shows a row before its commit has changed the set. If the last round has omitted such a row, a round or a
- * live watch before that commit would lack the document without having a gap, and would pass a mark. */
+ * The backend shows a row before its commit has changed the set, and a round omits such a row. The next round must
+ * wait for that commit. Otherwise, it would find nothing new, and the watch would count as current without the row. */
 static int begin_round(cake__from_watch_t *watch)
 {
     const cake__context_t *now = cake__keyspace_context(watch->keyspace);

@@ -153,7 +153,8 @@ static void remove_answer(cake__write_call_t *write, uint16_t node_id)
 static void count(const cake__write_call_t *write, cake_result_t *result)
 {
     result->responses = (uint32_t)write->answered_count + write->tally.counted_local;
-    for (size_t i = 0; write->is_doubted && !is_vouched_for(write) && i < write->answered_count; i++) {
+    const bool omits_outrun = write->is_doubted && !is_vouched_for(write);
+    for (size_t i = 0; omits_outrun && i < write->answered_count; i++) {
         const cake__peer_t *peer = cake__peer_find(write->store, write->answered[i]);
         result->responses -= peer != NULL && is_outrun(write, peer->newest);
     }
