@@ -1,5 +1,6 @@
 /* Tests of the calls and the states of shard services. */
 #include "cluster/services_test.h"
+#include "store/documents/expiry.h"
 
 static void a_call_reaches_every_shard_once_or_the_shard_of_its_key(void **state)
 {
@@ -106,6 +107,70 @@ static void an_answer_after_a_keyspace_drop_has_no_dropped_key(void **state)
     assert_int_equal(cake_store_drop(store_at(&scene.voting, 1), "ks", &options, NULL), 0);
     assert_keys(&scene, 1, 0);
     assert_int_equal(scene.machines[1].drops, 0);
+    voting_close(&scene.voting);
+}
+
+/* While this backend reads the key of an expired document, the keyspace is dropped, and the service is called. */
+typedef struct {
+    refusing_t wrapper;
+    scene_t *scene;
+    cake_gate_t gate;
+    bool is_armed;
+    found_t found;
+} slow_read_t;
+
+static void call_after_drop(const cake_result_t *result, void *arg)
+{
+    slow_read_t *slow = arg;
+    const cake_shard_call_t call = {sizeof call, "table", "ks", .level = CAKE_QUORUM};
+    assert_int_equal(result->err, 0);
+    assert_int_equal(cake_shard_call_async(store_at(&slow->scene->voting, 1), &call, collect, &slow->found), 0);
+}
+
+static void end_slow_read(void *arg)
+{
+    slow_read_t *slow = arg;
+    slow->scene->machines[1].env->ops->gate_open(slow->scene->machines[1].env, &slow->gate);
+}
+
+static int fetch_slowly(cake_storage_t *storage, cake_slice_t keyspace, const cake_id_t *ids, size_t count,
+                        cake_row_fn fn, void *arg)
+{
+    static const cake_write_options_t options = {.size = sizeof options, .level = CAKE_QUORUM};
+    slow_read_t *slow = (slow_read_t *)(uintptr_t)storage->ops;
+    cake_store_t *store = slow->is_armed ? store_at(&slow->scene->voting, 1) : NULL;
+    if (store != NULL && store->expiry->keys_read > 0) {
+        cake__world_t *world = slow->scene->voting.cluster.world;
+        slow->is_armed = false;
+        assert_int_equal(cake_store_drop_async(store, "ks", &options, call_after_drop, slow), 0);
+        store->env->ops->gate_init(store->env, &slow->gate);
+        cake__world_at(world, cake__world_now_ns(world) + 1000 * CAKE_NS_PER_MS, end_slow_read, slow);
+        store->env->ops->gate_wait(store->env, &slow->gate);
+        store->env->ops->gate_destroy(store->env, &slow->gate);
+    }
+    return slow->wrapper.inner->fetch(storage, keyspace, ids, count, fn, arg);
+}
+
+static void an_answer_after_a_drop_has_no_key_whose_expiry_was_being_reported(void **state)
+{
+    scene_t scene = {0};
+    slow_read_t slow = {.scene = &scene};
+    const cake_write_options_t options = {.size = sizeof options, .level = CAKE_QUORUM};
+    const cake_edit_t edit = {cake_key_str("7 is a key that is too long for an ID to hold"), "1", 1, .ttl_ms = 1000};
+    scene_open(&scene, 1, 1);
+    crash(&scene.voting, 1);
+    refuse_documents(scene.voting.cluster.members[1].storage, &slow.wrapper, 0);
+    slow.wrapper.ops.fetch = fetch_slowly;
+    slow.wrapper.ops.flags &= ~(uint32_t)CAKE_STORAGE_INLINE;
+    restart_serving(&scene, 1);
+    pass_ms(&scene.voting, 5000);
+    assert_int_equal(cake_store_write(store_at(&scene.voting, 1), "ks", &edit, 1, &options, NULL), 0);
+    assert_keys(&scene, 1, 1);
+    slow.is_armed = true;
+    pass_ms(&scene.voting, 5000);
+    assert_int_equal(slow.found.count, SHARDS);
+    assert_string_equal(slow.found.message, "");
+    assert_int_equal(slow.found.keys, 0);
     voting_close(&scene.voting);
 }
 
@@ -302,6 +367,7 @@ int main(void)
         cmocka_unit_test(a_full_paused_or_cut_off_replica_gives_no_old_answer),
         cmocka_unit_test(an_earlier_barrier_counts_only_within_its_maximum_age),
         cmocka_unit_test(an_answer_after_a_keyspace_drop_has_no_dropped_key),
+        cmocka_unit_test(an_answer_after_a_drop_has_no_key_whose_expiry_was_being_reported),
         cmocka_unit_test(a_restart_applies_only_the_changed_and_expired_documents),
         cmocka_unit_test(a_crash_during_a_reconciliation_repeats_it),
         cmocka_unit_test(a_deleted_damaged_or_corrupt_state_is_built_again),

@@ -189,6 +189,7 @@ typedef struct {
     cake__list_t link; /* The read stays in keyspace->key_reads while it runs, so that no purge erases its row. */
     cake__deadline_t deadline;
     cake_hlc_t version;
+    uint64_t sweeps_ended; /* This many sweeps of the keyspace had ended when the read began. */
     uint8_t key[CAKE_KEY_MAX];
     size_t key_len;
 } look_t;
@@ -238,11 +239,13 @@ bool cake__expiry_is_reading_key(cake__held_t *keyspace, const cake_id_t *id)
     return false;
 }
 
-bool cake__expiry_is_reading_dropped_key(const cake__held_t *keyspace)
+/* A drop or a sweep skips a document that has already expired, so the read for that expiry has to report the delete. */
+bool cake__expiry_is_reading_deleted_key(const cake__held_t *keyspace, uint64_t sweeps)
 {
     CAKE_LIST_FOR_EACH(link, &keyspace->key_reads)
     {
-        if (CAKE_CONTAINER_OF(link, look_t, link)->deadline.at == 0)
+        const look_t *look = CAKE_CONTAINER_OF(link, look_t, link);
+        if (look->deadline.at == 0 || look->version < keyspace->cleared_below || look->sweeps_ended < sweeps)
             return true;
     }
     return false;
@@ -267,6 +270,7 @@ static void tell_ended(const cake__deadline_t *deadline, cake_hlc_t version)
     }
     look->deadline = *deadline;
     look->version = version;
+    look->sweeps_ended = keyspace->sweeps_ended;
     look->work = (cake_work_t){.run = read_key, .done = on_key, .arg = look};
     cake__list_init(&look->link);
     cake__list_push_back(&keyspace->key_reads, &look->link);

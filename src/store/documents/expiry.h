@@ -59,8 +59,8 @@ void cake__expiry_start(cake_store_t *store);
 void cake__expiry_run_soon(cake_store_t *store);
 /* Returns whether the key of this expired document is being read for a watch. Its row must not be erased until then. */
 bool cake__expiry_is_reading_key(struct cake__held *keyspace, const cake_id_t *id);
-/* Returns whether such a read concerns a document that a keyspace drop has deleted. */
-bool cake__expiry_is_reading_dropped_key(const struct cake__held *keyspace);
+/* Returns whether such a read may concern a document that a drop, or one of the first `sweeps` sweeps, has deleted. */
+bool cake__expiry_is_reading_deleted_key(const struct cake__held *keyspace, uint64_t sweeps);
 /* Returns whether a final expiry has been due for this long, and has not been applied yet. */
 bool cake__expiry_lags(const cake_store_t *store, uint64_t lag_ms);
 void cake__expiry_settle(cake_store_t *store); /* makes tombstones of what is over, if that may be dropped now */

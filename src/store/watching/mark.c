@@ -21,7 +21,7 @@ static bool is_finding_deletes(const cake__from_watch_t *watch)
 {
     const cake__held_t *keyspace = watch->keyspace;
     return keyspace->sweeps_ended < watch->mark.sweeps || cake__list_is_linked(&keyspace->clearing_link) ||
-           cake__expiry_is_reading_dropped_key(keyspace);
+           cake__expiry_is_reading_deleted_key(keyspace, watch->mark.sweeps);
 }
 
 /* A round begins only after the queued deletes have been reported. */
