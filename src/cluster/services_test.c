@@ -174,6 +174,29 @@ static void an_answer_after_a_drop_has_no_key_whose_expiry_was_being_reported(vo
     voting_close(&scene.voting);
 }
 
+/* The poisoned documents leave each position in the middle of a round. Neither the rest of that round nor the next
+ * round has any records after the purge. */
+static void a_state_becomes_current_after_two_empty_rounds(void **state)
+{
+    scene_t scene = {0};
+    scene_open(&scene, 1, 1);
+    cake_store_t *store = store_at(&scene.voting, 1);
+    assert_int_equal(cake_shard_service_remove(store, "ks", "table"), 0);
+    write_keys(&scene, 1, 0, 12, 1, 0);
+    write_keys(&scene, 1, 12, 12, POISON, 0);
+    serve(&scene, 1);
+    pass_ms(&scene.voting, 10000);
+    assert_int_equal(scene.machines[1].puts, 12);
+    assert_int_equal(cake_shard_service_remove(store, "ks", "table"), 0);
+    write_keys(&scene, 1, 0, 24, 0, 0);
+    pass_ms(&scene.voting, 60000);
+    serve(&scene, 1);
+    const uint64_t start_ms = now_ms(&scene.voting);
+    assert_keys(&scene, 1, 0);
+    assert_in_range(now_ms(&scene.voting) - start_ms, 0, 500); /* This is virtual time. */
+    voting_close(&scene.voting);
+}
+
 static void a_restart_applies_only_the_changed_and_expired_documents(void **state)
 {
     scene_t scene = {.machines[2].lacks_keys = true};
@@ -368,6 +391,7 @@ int main(void)
         cmocka_unit_test(an_earlier_barrier_counts_only_within_its_maximum_age),
         cmocka_unit_test(an_answer_after_a_keyspace_drop_has_no_dropped_key),
         cmocka_unit_test(an_answer_after_a_drop_has_no_key_whose_expiry_was_being_reported),
+        cmocka_unit_test(a_state_becomes_current_after_two_empty_rounds),
         cmocka_unit_test(a_restart_applies_only_the_changed_and_expired_documents),
         cmocka_unit_test(a_crash_during_a_reconciliation_repeats_it),
         cmocka_unit_test(a_deleted_damaged_or_corrupt_state_is_built_again),

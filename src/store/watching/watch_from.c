@@ -41,6 +41,7 @@
 #define UNREAD_MS       5000u /* after that a position is given up that this node can't understand */
 #define REST_MS         1000u /* without credit for so long, a watch keeps no documents at hand */
 #define EXPIRED_BYTES   (4u << 20)
+#define EMPTY_ROUNDS    2u     /* The round of a resumed position can be empty, and so can the round after it. */
 #define RESET_LOG_MS    10000u /* A store logs at most one reset in this time. */
 
 void cake__from_watch_wake(cake__from_watch_t *watch)
@@ -421,6 +422,25 @@ static int begin_round(cake__from_watch_t *watch)
     return 0;
 }
 
+/* No fetch follows an empty round, and nothing else might wake the watch, so the next round has to begin here. After
+ * an error, the caller retries later. */
+static int begin_rounds(cake__from_watch_t *watch)
+{
+    for (unsigned turn = 0; !watch->is_stopped && watch->fetch_count == 0 && watch->round.at == watch->round.count;
+         turn++) {
+        if (turn > EMPTY_ROUNDS)
+            return CAKE_EBUSY;
+        if (!watch->is_lost)
+            tell_expired(watch);
+        if (watch->credit == 0 || watch->is_stopped)
+            break;
+        const int err = begin_round(watch);
+        if (err != 0 || watch->state != CAKE__WATCH_BEHIND || watch->awaits_commit)
+            return err;
+    }
+    return 0;
+}
+
 static void rest(cake__from_watch_t *watch)
 {
     cake_env_t *env = watch->keyspace->store->env;
@@ -495,15 +515,8 @@ void cake__from_watch_pump(void *arg)
         try_again_later(watch);
     if (watch->fetch_count > 0)
         tell_rows(watch);
-    for (int turn = 0; turn < 2 && !watch->is_stopped && watch->state != CAKE__WATCH_LIVE; turn++) {
-        bool is_told = watch->fetch_count == 0 && watch->round.at == watch->round.count;
-        if (is_told && !watch->is_lost)
-            tell_expired(watch);
-        if (is_told && watch->credit > 0 && !watch->is_stopped && begin_round(watch) != 0) {
-            try_again_later(watch);
-            break;
-        }
-    }
+    if (begin_rounds(watch) != 0)
+        try_again_later(watch);
     if (watch->is_stopped)
         cake__from_watch_free(watch);
     else if (watch->state != CAKE__WATCH_LIVE && watch->fetch_count == 0 && watch->credit > 0 &&
