@@ -38,13 +38,14 @@ static void a_store_that_fails_to_open_is_freed_on_the_loop(void **state)
 
 /* ---- rejected writes --------------------------------------------------------------------------------------------- */
 
-/* The disk has room for the trial row of room.c, but not for this value. */
+/* The disk has no room for this value, except in the trial row of room.c, which the same batch erases again. */
 static const char large_value[32768];
 
 static int reject_large_values(cake_storage_t *storage, const cake_batch_t *batch)
 {
     const refusing_t *disk = (const refusing_t *)(uintptr_t)storage->ops;
-    for (size_t i = 0; i < batch->write_count; i++) {
+    const bool is_trial = batch->write_count == 2 && batch->writes[1].kind == CAKE_WRITE_ERASE;
+    for (size_t i = 0; !is_trial && i < batch->write_count; i++) {
         if (batch->writes[i].value.len >= sizeof large_value)
             return CAKE_ENOSPC;
     }
