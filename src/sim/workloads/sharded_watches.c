@@ -5,6 +5,8 @@
 #include "sim/workloads/sharded.h"
 
 #define HELD_MS 1500u /* The second client and EXEC each follow after up to this time. */
+#define POLL_MS 10u   /* A watcher that follows the second client looks for its reply after up to this time. */
+#define POLLS   100u  /* That watcher gives up after this many looks on average. */
 
 static uint32_t draw_below(const cake__consistent_run_t *run, uint64_t bound)
 {
@@ -16,10 +18,10 @@ static cake__demand_t make_request(cake__spread_verb_t verb, uint32_t target)
     return (cake__demand_t){.kind = CAKE__DEMAND_SPREAD, .verb = verb, .target = target};
 }
 
-static void schedule(cake__pipeline_t *watcher, void (*fn)(void *watcher))
+static void schedule(cake__pipeline_t *watcher, uint32_t max_ms, void (*fn)(void *watcher))
 {
     cake__world_t *world = watcher->run->trial->world;
-    const uint64_t delay_ms = 1 + draw_below(watcher->run, HELD_MS);
+    const uint64_t delay_ms = 1 + draw_below(watcher->run, max_ms);
     cake__world_at(world, cake__world_now_ns(world) + delay_ms * CAKE_NS_PER_MS, fn, watcher);
 }
 
@@ -37,6 +39,18 @@ static void send_transaction(void *arg)
     cake__pipeline_resume(watcher);
 }
 
+/* The leader soon deletes an expired key. Only an EXEC that closely follows the second client still finds that key. */
+static void follow_rival(void *arg)
+{
+    cake__pipeline_t *watcher = arg;
+    const cake__consistent_run_t *run = watcher->run;
+    if (has_ended(watcher))
+        return;
+    const cake__demand_t *rival = run->demands[run->demands[watcher->first]->element];
+    const bool is_due = rival->outcome != CAKE__DEMAND_UNCERTAIN || draw_below(run, POLLS) == 0;
+    schedule(watcher, POLL_MS, is_due ? send_transaction : follow_rival);
+}
+
 static void send_rival(void *arg)
 {
     cake__pipeline_t *watcher = arg;
@@ -51,7 +65,10 @@ static void send_rival(void *arg)
             cake__send_alone(run, node, make_request(verb, watcher->first), CAKE__PATIENCE_MS)->first;
         run->demands[watcher->first]->element = verb == CAKE__TOUCH_WATCHED ? rival : 0;
     }
-    schedule(watcher, has_reply ? send_transaction : send_rival);
+    if (run->demands[watcher->first]->element != 0 && draw_below(run, 2) == 0)
+        schedule(watcher, POLL_MS, follow_rival);
+    else
+        schedule(watcher, HELD_MS, has_reply ? send_transaction : send_rival);
 }
 
 void cake__start_watch(cake__consistent_run_t *run, cake__trial_node_t *node)
@@ -61,7 +78,7 @@ void cake__start_watch(cake__consistent_run_t *run, cake__trial_node_t *node)
     cake__pipeline_hold(watcher);
     (void)cake__pipeline_add(watcher, make_request(CAKE__EXEC_WATCHED, watcher->first));
     cake__pipeline_send(watcher, 2 * CAKE__PATIENCE_MS);
-    schedule(watcher, send_rival);
+    schedule(watcher, HELD_MS, send_rival);
 }
 
 /* The transaction only reads, writes on another shard, or needs a host. */
