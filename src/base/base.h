@@ -15,6 +15,9 @@
 #define CAKE_CONTAINER_OF(pointer, type, member) ((type *)(void *)((char *)(pointer)-offsetof(type, member)))
 #define CAKE_PRINTF(format_at, args_at)          __attribute__((format(printf, format_at, args_at)))
 
+/* A function with this attribute handles a rare case, whose stack frame would slow its caller down. */
+#define CAKE__NOINLINE __attribute__((noinline))
+
 /* Guards an invariant, never input; stays on in release builds. */
 #define CAKE_ASSERT(condition) ((condition) ? (void)0 : cake__assert_failed(#condition, __FILE__, __LINE__, __func__))
 

@@ -46,25 +46,20 @@ void cake__put_long_varint(cake__buf_t *buf, uint64_t value)
 void cake__put_string(cake__buf_t *buf, cake_slice_t text)
 {
     uint8_t *to = cake__buf_extend(buf, varint_bytes(text.len) + text.len);
-    if (to == NULL)
-        return;
-    to = cake__store_varint(to, text.len);
-    if (text.len > 0)
-        cake__copy(to, text.data, text.len);
+    if (to != NULL)
+        (void)cake__store_string(to, text);
 }
 
-uint64_t cake__get_varint(cake__reader_t *reader)
+uint64_t cake__get_long_varint(cake__reader_t *reader)
 {
     const uint8_t *at = reader->at;
-    if (reader->err == 0 && at < reader->end && *at < 0x80)
-        return *reader->at++;
     uint64_t value = 0;
     for (unsigned shift = 0; reader->err == 0 && at < reader->end && shift < 64; shift += 7) {
         const uint8_t byte = *at++;
         value |= (uint64_t)(byte & 0x7f) << shift;
         if (byte >= 0x80)
             continue;
-        if (byte == 0 || (shift == 63 && byte > 1)) /* The number is padded, or overflows. */
+        if ((byte == 0 && shift > 0) || (shift == 63 && byte > 1)) /* The number is padded, or overflows. */
             break;
         reader->at = at;
         return value;
@@ -74,11 +69,20 @@ uint64_t cake__get_varint(cake__reader_t *reader)
     return 0;
 }
 
-cake_slice_t cake__get_string(cake__reader_t *reader, size_t max_len)
+static CAKE__NOINLINE cake_slice_t get_long_string(cake__reader_t *reader, size_t max_len)
 {
     uint64_t len = cake__get_varint(reader);
     if (len > max_len)
         reader->err = CAKE_EPARSE;
     const uint8_t *from = cake__get_bytes(reader, reader->err != 0 ? SIZE_MAX : (size_t)len);
     return cake__slice(from, from == NULL ? 0 : (size_t)len);
+}
+
+cake_slice_t cake__get_string(cake__reader_t *reader, size_t max_len)
+{
+    const uint8_t *at = reader->at;
+    if (reader->err != 0 || at == reader->end || *at >= 0x80 || *at >= cake__reader_left(reader) || *at > max_len)
+        return get_long_string(reader, max_len);
+    reader->at = at + 1 + *at;
+    return cake__slice(at + 1, *at);
 }

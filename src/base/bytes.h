@@ -155,6 +155,15 @@ static inline uint8_t *cake__store_varint(uint8_t *to, uint64_t value)
     return to + 1;
 }
 
+/* Writes a varint length and the bytes. Returns their end. */
+static inline uint8_t *cake__store_string(uint8_t *to, cake_slice_t text)
+{
+    to = cake__store_varint(to, text.len);
+    if (text.len > 0)
+        cake__copy(to, text.data, text.len);
+    return to + text.len;
+}
+
 static inline void cake__put_varint(cake__buf_t *buf, uint64_t value)
 {
     if (value < 0x80)
@@ -201,7 +210,15 @@ static inline uint64_t cake__get_le(cake__reader_t *reader, size_t size)
     return from == NULL ? 0 : cake__load_le(from, size);
 }
 
-uint64_t cake__get_varint(cake__reader_t *reader); /* the shortest form only: one value, one encoding */
+uint64_t cake__get_long_varint(cake__reader_t *reader);
+
+/* Accepts only the shortest form, so each value has one encoding. */
+static inline uint64_t cake__get_varint(cake__reader_t *reader)
+{
+    return reader->err == 0 && reader->at < reader->end && *reader->at < 0x80 ? *reader->at++
+                                                                              : cake__get_long_varint(reader);
+}
+
 cake_slice_t cake__get_string(cake__reader_t *reader, size_t max_len);
 
 static inline uint8_t cake__get_u8(cake__reader_t *reader)

@@ -6,6 +6,7 @@
 /* The log keeps the result of a read if it is smaller than this fraction of a batch, which is 64 bytes. */
 #define SMALL_RESULT_SHARE 16384u
 #define ENTRY_HEADER_BYTES 96u /* The rest of an entry rarely needs more than this size. */
+#define RESERVED_BYTES_MAX (256u << 10)
 
 /* An attempt is one execution of a request. */
 typedef struct attempt {
@@ -100,6 +101,15 @@ static cake_slice_t results_for_log(attempt_t *attempt)
     return cake__buf_slice(attempt->logged.err == 0 ? &attempt->logged : results);
 }
 
+/* Makes room for the other results in one step, assuming that they resemble the first one. */
+static void reserve_results(attempt_t *attempt, size_t item_len, size_t left_len)
+{
+    const uint64_t expected = (uint64_t)attempt->results.len * (left_len / (item_len + 1) + 1);
+    if (left_len > 0 && expected <= RESERVED_BYTES_MAX && attempt->results.err == 0 &&
+        !cake__buf_reserve(&attempt->results, (size_t)expected))
+        attempt->results.err = 0; /* The smaller steps may still succeed. */
+}
+
 /* A worker runs only the first item, so that the other clients get their results in the next request. */
 static void run_items(attempt_t *attempt, bool is_on_worker)
 {
@@ -130,6 +140,8 @@ static void run_items(attempt_t *attempt, bool is_on_worker)
             cake__store_le(results->data + start + 4, results->len - start - 8, 4);
             abridge_result(attempt, start, attempt->effects.len == effects_len ? 0 : logged_len);
         }
+        if (execution.is_first && !is_on_worker)
+            reserve_results(attempt, execution.item.len, cake__reader_left(&items));
         execution.is_first = false;
         execution.position++;
         attempt->item_count++;

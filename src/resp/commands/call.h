@@ -121,6 +121,9 @@ static inline bool cake__call_may_grow(const cake__resp_call_t *call)
 
 static inline size_t cake__next_key(const cake__resp_call_t *call, size_t after)
 {
+    const cake__key_spec_t *keys = call->command->keys;
+    if (keys[0].search == CAKE__KEYS_BY_RANGE && keys[0].first == 1 && keys[0].last == 1 && keys[1].first == 0)
+        return after == 0 && call->argc > 1; /* Most commands have one key, which is their first argument. */
     return cake__command_next_key(call->command, call->argv, call->argc, after);
 }
 

@@ -13,9 +13,6 @@
 #include "base/bytes.h"
 #include "types/encoding/owner.h"
 
-/* A function with this attribute handles a rare case, whose stack frame would slow its caller down. */
-#define CAKE__NOINLINE __attribute__((noinline))
-
 typedef struct cake__resp_call cake__resp_call_t;
 
 typedef enum cake__command_flag {

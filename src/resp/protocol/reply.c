@@ -7,8 +7,6 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#define KEPT_BYTES (64u << 10)
-
 static void put(const cake__reply_t *reply, const char *text, size_t len)
 {
     cake__put_bytes(reply->out, text, len);
@@ -214,11 +212,4 @@ void cake__reply_set(const cake__reply_t *reply, size_t count)
 void cake__reply_push(const cake__reply_t *reply, size_t count)
 {
     put_number(reply, reply->version < 3 ? '*' : '>', (int64_t)count);
-}
-
-void cake__buf_reuse(cake__buf_t *buf)
-{
-    if (buf->capacity > KEPT_BYTES)
-        cake__buf_free(buf);
-    cake__buf_clear(buf);
 }

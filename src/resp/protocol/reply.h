@@ -12,8 +12,15 @@ typedef struct cake__reply {
 /* Expands to the two values for "%.*s", which quote the start of an argument in an error message. */
 #define CAKE__QUOTED(arg) (int)cake__min_u64((arg).len, 128), (arg).len == 0 ? "" : (const char *)(arg).data
 
+#define CAKE__REUSED_BYTES_MAX (64u << 10)
+
 /* Empties a buffer and clears its error. The buffer keeps its memory unless that is large. */
-void cake__buf_reuse(cake__buf_t *buf);
+static inline void cake__buf_reuse(cake__buf_t *buf)
+{
+    if (buf->capacity > CAKE__REUSED_BYTES_MAX)
+        cake__buf_release(buf);
+    cake__buf_clear(buf);
+}
 
 void cake__reply_ok(const cake__reply_t *reply);
 void cake__reply_status(const cake__reply_t *reply, const char *text);

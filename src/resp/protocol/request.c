@@ -45,59 +45,60 @@ static int find_line(const cake__resp_request_t *request, cake_slice_t data, cak
 
 /* ---- Multibulk requests ------------------------------------------------------------------------------------------ */
 
-/* Parses the usual form of a header, which is the sign and at most 6 digits. Returns the end of its line, or 0. In the
- * unrolled loop each length has its own branch, so the CPU can predict where the next header begins. */
-static inline size_t take_short(cake_slice_t data, size_t at, uint8_t sign, size_t *out)
+/* Parses the usual form of a header, which is the sign and at most 6 digits. Returns the end of its line, or NULL. At
+ * least ARG_BYTES_MIN bytes follow the start of a header in a complete command, so only longer headers need another
+ * check of the end. Each length has its own branch, so the CPU can predict where the next header begins. */
+static inline const uint8_t *take_short(const uint8_t *header, const uint8_t *end, uint8_t sign, size_t *out)
 {
-    const size_t left = data.len - at;
     size_t number = 0;
-    if (left < sizeof "$0\r\n" - 1)
-        return 0;
-    const uint8_t *header = (const uint8_t *)data.data + at;
-    if (header[0] != sign)
-        return 0;
+    if ((size_t)(end - header) < ARG_BYTES_MIN || header[0] != sign)
+        return NULL;
 #pragma GCC unroll 6
     for (size_t digits = 1; digits <= 6; digits++) {
         const size_t digit = header[digits] - (size_t)'0', len = 1 + digits + 2;
-        if (digit > 9 || len > left)
-            return 0;
+        if (digit > 9 || (len > ARG_BYTES_MIN && len > (size_t)(end - header)))
+            return NULL;
         number = number * 10 + digit;
         if (memcmp(header + 1 + digits, "\r\n", 2) == 0) {
             *out = number;
-            return at + len;
+            return header + len;
         }
-        if (number == 0)
-            return 0;
+        if (digits == 1 && digit == 0)
+            return NULL;
     }
-    return 0;
+    return NULL;
 }
 
 /* Parses a complete command whose headers all have the usual form. Returns its length in bytes, or 0. Only the first
  * `capacity` of its *argc arguments are stored. */
 static inline size_t take_usual(cake_slice_t data, cake_slice_t *args, size_t capacity, size_t *argc)
 {
-    size_t len, at = take_short(data, 0, '*', argc);
-    if (at == 0 || *argc > USUAL_ARGS_MAX)
+    if (data.len == 0)
         return 0;
-    for (size_t i = 0, all = *argc; i < all; i++) {
-        at = take_short(data, at, '$', &len);
-        if (at == 0 || data.len - at < len + 2)
+    const uint8_t *start = data.data, *end = start + data.len, *at = take_short(start, end, '*', argc);
+    if (at == NULL || *argc > USUAL_ARGS_MAX)
+        return 0;
+    for (size_t i = 0, all = *argc, len; i < all; i++) {
+        at = take_short(at, end, '$', &len);
+        if (at == NULL || (size_t)(end - at) < len + 2)
             return 0;
         if (i < capacity)
-            args[i] = cake__slice((const uint8_t *)data.data + at, len);
+            args[i] = cake__slice(at, len);
         at += len + 2;
     }
-    return at;
+    return (size_t)(at - start);
 }
 
 /* Parses the number after a `*` or `$`. */
 static int read_number(cake__resp_request_t *request, cake_slice_t data, const char *too_long, int64_t *out)
 {
     cake_slice_t line;
-    size_t number, end = take_short(data, request->at, ((const uint8_t *)data.data)[request->at], &number);
-    if (end != 0) {
+    size_t number;
+    const uint8_t *start = data.data, *header = start + request->at;
+    const uint8_t *end = take_short(header, start + data.len, *header, &number);
+    if (end != NULL) {
         *out = (int64_t)number;
-        request->at = end;
+        request->at = (size_t)(end - start);
         return 0;
     }
     int err = find_line(request, data, &line);
@@ -268,8 +269,8 @@ static void begin(cake__resp_request_t *request)
 }
 
 /* Parses a command in one pass, if its arguments fit the array and it is far from every limit. */
-static bool read_usual(cake__resp_request_t *request, const cake__resp_limits_t *limits, cake_slice_t data,
-                       size_t *used)
+static inline bool read_usual(cake__resp_request_t *request, const cake__resp_limits_t *limits, cake_slice_t data,
+                              size_t *used)
 {
     size_t count, len = take_usual(data, request->argv, request->capacity, &count);
     if (len == 0 || count > request->capacity || count > limits->argc || len > limits->arg_bytes ||
@@ -280,11 +281,15 @@ static bool read_usual(cake__resp_request_t *request, const cake__resp_limits_t 
     return true;
 }
 
-int cake__resp_read(cake__resp_request_t *request, const cake__resp_limits_t *limits, cake_slice_t data, size_t *used)
+static CAKE__NOINLINE int read_in_steps(cake__resp_request_t *request, const cake__resp_limits_t *limits,
+                                        cake_slice_t data, size_t *used)
 {
     int err = 0;
-    if (request->at == 0 && read_usual(request, limits, data, used))
-        return 0;
+    if (request->capacity == 0 && data.len > 0) { /* A new request has no array for the usual case yet. */
+        request->argv = cake__grow(request->alloc, NULL, 0, &request->capacity, sizeof *request->argv);
+        if (request->at == 0 && read_usual(request, limits, data, used))
+            return 0;
+    }
     if (request->at == 0)
         begin(request);
     if (data.len == 0)
@@ -300,6 +305,11 @@ int cake__resp_read(cake__resp_request_t *request, const cake__resp_limits_t *li
     if (err != CAKE_EBUSY)
         request->at = 0; /* The next call starts a new command. */
     return err;
+}
+
+int cake__resp_read(cake__resp_request_t *request, const cake__resp_limits_t *limits, cake_slice_t data, size_t *used)
+{
+    return request->at == 0 && read_usual(request, limits, data, used) ? 0 : read_in_steps(request, limits, data, used);
 }
 
 size_t cake__resp_peek(cake_slice_t data, cake_slice_t args[CAKE__RESP_PEEKED])

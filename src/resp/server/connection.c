@@ -80,9 +80,26 @@ static void shrink_replies(cake__buf_t *out)
     *out = small;
 }
 
+/* A client that pipelines WAIT after its writes gets all replies together, if that takes at most REPLICAS_MS. */
+static bool delays_replies(const cake__resp_client_t *client)
+{
+    cake_slice_t args[CAKE__RESP_PEEKED];
+    if (client->session.state.offset == client->session.in.len || client->is_overdue ||
+        client->session.closes_after_reply || client->connection.has_ended || client->session.out.len >= READ_BYTES)
+        return false;
+    if (client->session.interests.counts[CAKE__REPLICAS] > 0)
+        return true;
+    if (cake__resp_peek(cake__slice(client->session.in.data + client->session.state.offset,
+                                    client->session.in.len - client->session.state.offset),
+                        args) == 0)
+        return false;
+    const cake__command_t *next = cake__command_find(&client->server->context.runtime.table, args[0]);
+    return next != NULL && next->role == ROLE_WAIT;
+}
+
 static void send_replies(cake__resp_client_t *client)
 {
-    if (client->connection.is_writing || client->session.out.len == 0)
+    if (client->connection.is_writing || client->session.out.len == 0 || delays_replies(client))
         return;
     if (client->connection.batch != NULL) {
         cake__batch_take_replies(client->connection.batch);
@@ -107,6 +124,14 @@ void cake__client_pushed(cake__resp_client_t *client)
     cake__client_resume(client);
 }
 
+/* An idle client usually has no further replies, and then only its memory changes when a write ends. */
+static bool has_waited_for_write(const cake__resp_client_t *client)
+{
+    const cake__session_t *session = &client->session;
+    return session->status != CAKE__SESSION_IDLE || session->is_closing || session->out.len > 0 ||
+           session->closes_after_reply || client->connection.has_ended;
+}
+
 static void on_sent(void *arg, int err)
 {
     cake__resp_client_t *client = arg;
@@ -114,7 +139,10 @@ static void on_sent(void *arg, int err)
     cake__buf_reuse(&client->connection.sent);
     if (err != 0)
         cake__client_close(client);
-    cake__client_resume(client);
+    if (has_waited_for_write(client))
+        cake__client_resume(client);
+    else
+        cake__protection_measure(client);
     cake__sync_resume(client);
 }
 
@@ -264,24 +292,6 @@ static void on_timer(void *arg)
     cake__client_wake(client);
 }
 
-/* A client that pipelines WAIT after its writes gets all replies together, unless that takes longer than REPLICAS_MS.
- * */
-static bool delays_replies(const cake__resp_client_t *client)
-{
-    cake_slice_t args[CAKE__RESP_PEEKED];
-    if (client->session.state.offset == client->session.in.len || client->is_overdue ||
-        client->session.closes_after_reply || client->connection.has_ended || client->session.out.len >= READ_BYTES)
-        return false;
-    if (client->session.interests.counts[CAKE__REPLICAS] > 0)
-        return true;
-    if (cake__resp_peek(cake__slice(client->session.in.data + client->session.state.offset,
-                                    client->session.in.len - client->session.state.offset),
-                        args) == 0)
-        return false;
-    const cake__command_t *next = cake__command_find(&client->server->context.runtime.table, args[0]);
-    return next != NULL && next->role == ROLE_WAIT;
-}
-
 static bool has_request_in_flight(const cake__resp_client_t *client)
 {
     for (const cake__mode_t *const *mode = client->session.context->modes; *mode != NULL; mode++) {
@@ -333,7 +343,7 @@ void cake__client_resume(cake__resp_client_t *client)
         resume_transaction(client);
         return;
     }
-    if (!client->session.is_closing && !delays_replies(client))
+    if (!client->session.is_closing)
         send_replies(client);
     bool has_command = !client->session.closes_after_reply && !client->session.needs_input &&
                        !client->session.blocking.is_blocked && client->session.state.offset < client->session.in.len;

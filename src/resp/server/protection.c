@@ -125,17 +125,9 @@ static size_t count_pending_replies(const cake__session_t *session)
 }
 
 /* The largest client does not count, so that one command or reply of the maximum size fits under any limit. */
-void cake__protection_measure(cake__resp_client_t *client)
+static CAKE__NOINLINE void disconnect_largest(cake__resp_client_t *client)
 {
-    cake__protection_t *protection = &client->server->protection;
-    protection->buffered -= client->connection.buffered;
-    client->connection.pending_bytes = count_pending_replies(&client->session);
-    client->connection.buffered = client->avoids_eviction
-                                      ? 0
-                                      : client->session.in.len + client->session.out.len + client->connection.sent.len +
-                                            client->session.queued.len + client->connection.pending_bytes;
-    protection->buffered += client->connection.buffered;
-    cake__protection_check_output(client);
+    const cake__protection_t *protection = &client->server->protection;
     while (protection->buffered - client->connection.buffered > protection->buffer_limit) {
         cake__resp_client_t *largest = largest_client(client);
         if (protection->buffered - largest->connection.buffered <= protection->buffer_limit)
@@ -143,6 +135,25 @@ void cake__protection_measure(cake__resp_client_t *client)
         cake__protection_disconnect(largest,
                                     "the buffers of all clients exceed their limit (--redis-client-memory-mib)");
     }
+}
+
+void cake__protection_measure(cake__resp_client_t *client)
+{
+    cake__protection_t *protection = &client->server->protection;
+    protection->buffered -= client->connection.buffered;
+    const bool has_input = client->session.state.offset < client->session.in.len; /* A command stays until its reply. */
+    client->connection.pending_bytes = has_input ? count_pending_replies(&client->session) : 0;
+    client->connection.buffered = client->avoids_eviction
+                                      ? 0
+                                      : client->session.in.len + client->session.out.len + client->connection.sent.len +
+                                            client->session.queued.len + client->connection.pending_bytes;
+    protection->buffered += client->connection.buffered;
+    if (client->session.out.len + client->connection.sent.len > 0)
+        cake__protection_check_output(client);
+    else
+        client->connection.over_soft_limit_ns = 0;
+    if (protection->buffered > protection->buffer_limit)
+        disconnect_largest(client);
 }
 
 /* ---- Failed logins ----------------------------------------------------------------------------------------------- */

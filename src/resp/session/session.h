@@ -45,9 +45,10 @@ typedef enum cake__session_status {
 /* An obstacle says why the latest turn has stopped. The step turns it into a status when it releases the session. */
 typedef enum cake__obstacle {
     CAKE__OBSTACLE_NONE,
-    CAKE__OBSTACLE_PAUSE, /* CLIENT PAUSE applies to the next command. */
-    CAKE__OBSTACLE_WRITE, /* The next command may not overtake the write that is in progress. */
-    CAKE__OBSTACLE_LOCK,  /* The next command needs a lock that the step does not have. */
+    CAKE__OBSTACLE_PAUSE,   /* CLIENT PAUSE applies to the next command. */
+    CAKE__OBSTACLE_WRITE,   /* The next command may not overtake the write that is in progress. */
+    CAKE__OBSTACLE_REQUEST, /* The command is in flight, and its result resumes the session. */
+    CAKE__OBSTACLE_LOCK,    /* The next command needs a lock that the step does not have. */
 } cake__obstacle_t;
 
 /* The summary of a transaction grows with each command that is queued between MULTI and EXEC. */

@@ -27,22 +27,14 @@ static const uint8_t members_of[] = {
     [CAKE__EFFECT_DELETIONS] = VALUE,
 };
 
-static uint8_t *store_string(uint8_t *to, cake_slice_t text)
-{
-    to = cake__store_varint(to, text.len);
-    if (text.len > 0)
-        cake__copy(to, text.data, text.len);
-    return to + text.len;
-}
-
 static uint8_t *store_arguments(uint8_t *to, const cake__effect_t *effect, unsigned members)
 {
     if (members & VALUE)
-        to = store_string(to, effect->value);
+        to = cake__store_string(to, effect->value);
     if (members & EXPIRY)
         to = cake__store_varint(to, effect->expires_ms);
     if (members & NAME)
-        to = store_string(to, effect->name);
+        to = cake__store_string(to, effect->name);
     if (members & KIND)
         to = cake__store_varint(to, effect->kind);
     if (members & ENDS)
@@ -65,7 +57,7 @@ void cake__effect_write(cake__effect_writer_t *writer, const cake__effect_t *eff
     *to++ = (uint8_t)(effect->type | (is_same_key ? SAME_KEY : 0));
     if (!is_same_key) {
         *to++ = (uint8_t)effect->db;
-        to = members & KEY ? store_string(to, effect->key) : to;
+        to = members & KEY ? cake__store_string(to, effect->key) : to;
         writer->key_at = members & KEY ? (size_t)(to - out->data) - effect->key.len : 0;
         writer->key_len = effect->key.len;
         writer->db = effect->db;

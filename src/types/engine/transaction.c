@@ -156,11 +156,6 @@ cake_hlc_t cake__txn_now(const cake__txn_t *txn)
     return cake__max_u64(cake_hlc_from_parts(txn->now_ms, 0), after);
 }
 
-void cake__txn_fail(cake__txn_t *txn, int err)
-{
-    txn->err = txn->err != 0 ? txn->err : err;
-}
-
 void cake__txn_refuse(cake__txn_t *txn, const char *problem)
 {
     if (txn->err == 0)

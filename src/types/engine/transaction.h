@@ -151,7 +151,13 @@ void cake__txn_release(cake__txn_t *txn);
 /* Frees the documents that were read since txn->read_count had this value. A command that reads an unbounded number of
  * values must call this function for each value. */
 void cake__txn_release_to(cake__txn_t *txn, size_t read_count);
-void cake__txn_fail(cake__txn_t *txn, int err);
+
+/* The transaction keeps its first error. */
+static inline void cake__txn_fail(cake__txn_t *txn, int err)
+{
+    txn->err = txn->err != 0 ? txn->err : err;
+}
+
 void cake__txn_refuse(cake__txn_t *txn, const char *problem);
 /* Returns false if the command cannot pause and has to continue. */
 bool cake__txn_pause(cake__txn_t *txn);

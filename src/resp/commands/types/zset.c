@@ -65,11 +65,11 @@ static void add_to_score(cake__resp_call_t *call, unsigned options, size_t at)
 static void set_scores(cake__resp_call_t *call, unsigned options, size_t first)
 {
     int64_t added = 0, changed = 0;
-    double score;
+    double score = 0;
     cake__parts_t set;
     cake__element_t member;
-    for (size_t i = first; i < call->argc; i += 2) {
-        if (!cake__arg_double(call, call->argv[i], &score))
+    for (size_t end = call->argc; end > first; end -= 2) { /* The first score is parsed last, and only once. */
+        if (!cake__arg_double(call, call->argv[end - 2], &score))
             return;
     }
     if (!cake__check_type(call, call->argv[1], CAKE__KEY_SORTED))
@@ -79,7 +79,8 @@ static void set_scores(cake__resp_call_t *call, unsigned options, size_t first)
     const bool is_open = ((options & IF_EXISTS) != 0 ? cake__elements_find : cake__elements_open)(
         call->txn, CAKE__KEY_SORTED, call->argv[1], &set);
     for (size_t i = first; is_open && i < call->argc; i += 2) {
-        (void)cake__parse_double(call->argv[i], &score);
+        if (i > first)
+            (void)cake__parse_double(call->argv[i], &score);
         const bool exists = cake__elements_get(&set, call->argv[i + 1], &member);
         const double old = exists ? cake__entry_of(CAKE__KEY_SORTED, &member).score : 0;
         if (!is_wanted(options, exists, old, score))

@@ -89,7 +89,8 @@ static void release(cake__merging_t *merging, cake__session_t *session, cake__li
     else if (!session->merging->has_had_turn)
         cake__session_move(session, CAKE__SESSION_READY,
                            session->state.blocked_until_ms != 0 ? &merging->context->woken : first);
-    cake__session_resume(session);
+    if (session->obstacle != CAKE__OBSTACLE_REQUEST || session->out.len > 0)
+        cake__session_resume(session);
 }
 
 static void serve_first(cake__merging_t *merging, cake__list_t *sessions)

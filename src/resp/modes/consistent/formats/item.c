@@ -3,29 +3,50 @@
 #define STATUS_NUMBERS   (sizeof(cake__dataset_status_t) / sizeof(uint64_t))
 #define REQUIRED_NUMBERS (offsetof(cake__dataset_status_t, snapshot_request) / sizeof(uint64_t))
 
-static unsigned get_below(cake__reader_t *reader, unsigned limit)
+#define ITEM_NUMBERS_BYTES   ((size_t)14 * CAKE__VARINT_MAX)
+#define RESULT_NUMBERS_BYTES ((size_t)7 * CAKE__VARINT_MAX)
+
+static inline unsigned get_below(cake__reader_t *reader, unsigned limit)
 {
     return (unsigned)cake__get_at_most(reader, limit - 1);
 }
 
+/* Most strings of an item and of a result are empty. */
+static inline cake_slice_t get_rare_string(cake__reader_t *reader)
+{
+    if (reader->at == reader->end || *reader->at != 0)
+        return cake__get_string(reader, SIZE_MAX);
+    return cake__slice(++reader->at, 0);
+}
+
+/* The two encoders reserve the most that their numbers can need. This function gives back the unused bytes. */
+static void end_with(cake__buf_t *out, uint8_t *to, cake_slice_t rest)
+{
+    if (rest.len > 0)
+        cake__copy(to, rest.data, rest.len);
+    out->len = (size_t)(to - out->data) + rest.len;
+}
+
 void cake__item_encode(const cake__item_t *item, cake__buf_t *out)
 {
-    cake__put_varint(out, item->type);
-    cake__put_varint(out, item->attempt);
-    cake__put_varint(out, item->db);
-    cake__put_varint(out, item->protocol);
-    cake__put_varint(out, item->keeps_idle_times);
-    cake__put_varint(out, item->is_tracked);
-    cake__put_varint(out, (unsigned)item->is_monitored | (unsigned)item->has_one_db << 1 |
-                              (unsigned)item->has_transactions << 2);
-    cake__put_varint(out, item->author);
-    cake__put_varint(out, item->script_timeout_ms);
-    cake__put_varint(out, item->count);
-    cake__put_string(out, item->user);
-    cake__put_string(out, item->watches);
-    cake__put_string(out, item->settings);
-    cake__put_string(out, item->resume);
-    cake__put_bytes(out, item->body.data, item->body.len);
+    uint8_t *to = cake__buf_extend(out, ITEM_NUMBERS_BYTES + item->user.len + item->watches.len + item->settings.len +
+                                            item->resume.len + item->body.len);
+    if (to == NULL)
+        return;
+    *to++ = (uint8_t)item->type;
+    *to++ = (uint8_t)item->attempt;
+    to = cake__store_varint(to, item->db);
+    to = cake__store_varint(to, item->protocol);
+    *to++ = item->keeps_idle_times;
+    *to++ = item->is_tracked;
+    *to++ = (uint8_t)(item->is_monitored | item->has_one_db << 1 | item->has_transactions << 2);
+    to = cake__store_varint(to, item->author);
+    to = cake__store_varint(to, item->script_timeout_ms);
+    to = cake__store_varint(to, item->count);
+    to = cake__store_string(to, item->user);
+    to = cake__store_string(to, item->watches);
+    to = cake__store_string(to, item->settings);
+    end_with(out, cake__store_string(to, item->resume), item->body);
 }
 
 bool cake__item_decode(cake_slice_t bytes, cake__item_t *out)
@@ -44,24 +65,27 @@ bool cake__item_decode(cake_slice_t bytes, cake__item_t *out)
     out->author = cake__get_varint(&reader);
     out->script_timeout_ms = get_below(&reader, CAKE_REDIS_SCRIPT_TIMEOUT_MAX_MS + 1);
     out->count = cake__get_varint(&reader);
-    out->user = cake__get_string(&reader, SIZE_MAX);
-    out->watches = cake__get_string(&reader, SIZE_MAX);
-    out->settings = cake__get_string(&reader, SIZE_MAX);
-    out->resume = cake__get_string(&reader, SIZE_MAX);
+    out->user = get_rare_string(&reader);
+    out->watches = get_rare_string(&reader);
+    out->settings = get_rare_string(&reader);
+    out->resume = get_rare_string(&reader);
     out->body = cake__get_rest(&reader);
     return reader.err == 0 && out->type != CAKE__ITEM_ENVELOPE;
 }
 
 void cake__item_result_encode(const cake__item_result_t *result, cake__buf_t *out)
 {
-    cake__put_varint(out, result->number);
-    cake__put_varint(out, result->db);
-    cake__put_varint(out, result->wait_ms);
-    cake__put_string(out, result->uses);
-    cake__put_string(out, result->resume);
-    cake__put_string(out, result->gaps);
-    cake__put_string(out, result->traces);
-    cake__put_bytes(out, result->replies.data, result->replies.len);
+    uint8_t *to = cake__buf_extend(out, RESULT_NUMBERS_BYTES + result->uses.len + result->resume.len +
+                                            result->gaps.len + result->traces.len + result->replies.len);
+    if (to == NULL)
+        return;
+    to = cake__store_varint(to, result->number);
+    to = cake__store_varint(to, result->db);
+    to = cake__store_varint(to, result->wait_ms);
+    to = cake__store_string(to, result->uses);
+    to = cake__store_string(to, result->resume);
+    to = cake__store_string(to, result->gaps);
+    end_with(out, cake__store_string(to, result->traces), result->replies);
 }
 
 bool cake__item_result_decode(cake_slice_t bytes, cake__item_result_t *out)
@@ -70,9 +94,9 @@ bool cake__item_result_decode(cake_slice_t bytes, cake__item_result_t *out)
     out->number = cake__get_varint(&reader);
     out->db = get_below(&reader, CAKE_REDIS_DBS_MAX);
     out->wait_ms = cake__get_varint(&reader);
-    out->uses = cake__get_string(&reader, SIZE_MAX);
-    out->resume = cake__get_string(&reader, SIZE_MAX);
-    out->gaps = cake__get_string(&reader, SIZE_MAX);
+    out->uses = get_rare_string(&reader);
+    out->resume = get_rare_string(&reader);
+    out->gaps = get_rare_string(&reader);
     out->traces = cake__get_string(&reader, SIZE_MAX);
     out->replies = cake__get_rest(&reader);
     while (reader.err == 0 && cake__reader_left(&reader) > 0)

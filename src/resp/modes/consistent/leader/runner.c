@@ -475,8 +475,10 @@ static bool run_for_client(cake__runner_t *runner, const cake__item_t *item)
     if (session->request.capacity > KEPT_ARGS_MAX)
         cake__resp_free(&session->request);
     cake__usage_report_end_command(runner);
-    list_uses(runner, CAKE__WATCHED, false);
-    list_uses(runner, CAKE__CACHED, runner->direct.effects.bytes.len > effects_len);
+    if (session->interests.counts[CAKE__WATCHED] + session->interests.counts[CAKE__CACHED] > 0) {
+        list_uses(runner, CAKE__WATCHED, false);
+        list_uses(runner, CAKE__CACHED, runner->direct.effects.bytes.len > effects_len);
+    }
     session->user = NULL;
     session->access.user = context->access.open_user;
     return has_run;

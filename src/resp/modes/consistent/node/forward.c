@@ -77,6 +77,7 @@ static bool is_applied(const forward_t *forward)
 
 static void resume_session(forward_t *forward)
 {
+    forward->session->obstacle = CAKE__OBSTACLE_NONE;
     cake__session_resume(forward->session);
     cake__postponement_end(forward);
 }

@@ -286,7 +286,7 @@ static void take_further_units(scan_t *scan)
     if (scan->session->tracking.is_on &&
         !cake__store_understands(scan->session->context->store, CAKE__FEATURE_PIPELINES))
         return;
-    while (scan->found.units < PIPELINE_UNITS && scan->at < PIPELINE_BYTES) {
+    while (scan->found.units < PIPELINE_UNITS && scan->at < cake__min_u64(scan->input.len, PIPELINE_BYTES)) {
         const size_t start = scan->at;
         if (!read_command(scan))
             return;
@@ -363,6 +363,20 @@ static void take_lone_command(scan_t *scan, const cake__resp_call_t *call)
     add_unit(scan, 0, &unit);
 }
 
+/* Works like read_command for the command that the session has parsed, unless the Cluster port may have rewritten it. */
+static bool read_current_command(scan_t *scan, const cake__resp_call_t *call)
+{
+    if (scan->session->is_cluster || scan->session->command_len > PIPELINE_BYTES)
+        return read_command(scan);
+    scan->command = call->command;
+    scan->bytes = cake__slice(scan->input.data, scan->session->command_len);
+    scan->key = call->argv[call->argc > 1];
+    scan->argc = call->argc;
+    scan->at = scan->bytes.len;
+    scan->position = 1;
+    return true;
+}
+
 static void take_units(scan_t *scan, const cake__resp_call_t *call)
 {
     const cake__session_t *session = scan->session;
@@ -372,7 +386,7 @@ static void take_units(scan_t *scan, const cake__resp_call_t *call)
             take_further_units(scan);
         if (scan->found.units == 1 && !scan->found.suits_replica)
             scan->found.units = 0;
-    } else if (!read_command(scan) || !runs_on_leader(scan->command) || !take_command(scan, 0)) {
+    } else if (!read_current_command(scan, call) || !runs_on_leader(scan->command) || !take_command(scan, 0)) {
         take_lone_command(scan, call);
     } else if (!is_alone) {
         take_further_units(scan);
@@ -393,7 +407,8 @@ cake__lookahead_t cake__look_ahead(const cake__resp_call_t *call, cake__buf_t *b
                                  cake__consistent_is_sharded(session->context->consistent, session->state.db),
                    .request.alloc = session->context->alloc};
     take_units(&scan, call);
-    cake__resp_free(&scan.request);
+    if (scan.request.capacity > 0 || scan.request.line.data != NULL)
+        cake__resp_free(&scan.request);
     const cake_slice_t rest = cake__slice((const uint8_t *)scan.input.data + scan.copied, scan.units_end - scan.copied);
     if (buffer->len > 0)
         cake__put_bytes(buffer, rest.data, rest.len);

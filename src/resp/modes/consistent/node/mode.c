@@ -63,7 +63,12 @@ static cake__outcome_t schedule(cake__resp_call_t *call)
 
 static cake__outcome_t run(cake__resp_call_t *call)
 {
-    return cake__forward_command(call) ? CAKE__DONE : CAKE__AGAIN;
+    cake__session_t *session = cake__session_of(call);
+    if (cake__forward_command(call))
+        return CAKE__DONE;
+    if (cake__forward_is_in_flight(session))
+        session->obstacle = CAKE__OBSTACLE_REQUEST;
+    return CAKE__AGAIN;
 }
 
 static bool is_in_flight(const cake__session_t *session)

@@ -235,11 +235,12 @@ void cake__shard_report_usage(cake__shard_t *shard)
     cake__buf_t *report = &shard->runner->usage_report;
     if (shard->executor.is_busy || report->len == 0 || shard->usage_reports >= USAGE_REPORTS_MAX)
         return;
-    uint8_t bytes[32];
-    cake__buf_t head = {.data = bytes, .capacity = sizeof bytes};
+    cake__buf_t head = {.alloc = shard->consistent->alloc};
     cake__item_encode(&(cake__item_t){CAKE__ITEM_USAGE}, &head);
     const cake_slice_t parts[] = {cake__buf_slice(&head), cake__buf_slice(report)};
-    shard->usage_reports += cake__executor_submit_parts(&shard->executor, parts, on_usage_reported, shard) == 0;
+    if (head.err == 0 && cake__executor_submit_parts(&shard->executor, parts, on_usage_reported, shard) == 0)
+        shard->usage_reports++;
+    cake__buf_free(&head);
     cake__buf_reuse(report);
 }
 
