@@ -5,6 +5,7 @@
 #include "resp/commands/types/collections.h"
 #include "resp/commands/registry.h"
 #include "resp/commands/subcommand.h"
+#include "types/dataset/expiry_index.h"
 #include "types/engine/direct.h"
 
 #define MOVED_MAX    32000u /* The store writes and deletes each element of a renamed key in one batch. */
@@ -370,8 +371,11 @@ static size_t count_live_keys(cake__txn_t *txn)
         return database->objects.count - expired;
     size_t count = txn->direct->guard->count(txn);
     for (cake__order_walk_t walk = cake__order_from(&database->by_expiry, 0, false);
-         expired > 0 && cake__direct_spend(txn, 1); expired--)
-        count -= cake__direct_lists(txn->direct, cake__order_next(&walk)->name);
+         expired > 0 && cake__direct_spend(txn, 1); expired--) {
+        const cake__object_t *object =
+            cake__expiry_index_object(database, &database->by_expiry, cake__order_next(&walk));
+        count -= cake__direct_lists(txn->direct, cake__object_key(object));
+    }
     return count;
 }
 

@@ -12,15 +12,6 @@ cake__database_t *cake__database_new(const cake_alloc_t *alloc, unsigned db, uin
     return database;
 }
 
-void cake__dataset_rescore(cake__dataset_t *dataset, cake__page_pool_t *pool, cake__order_t *order, cake_slice_t name,
-                           uint64_t from, uint64_t to)
-{
-    if (from == to || dataset->is_broken)
-        return;
-    dataset->is_broken = (from != 0 && cake__order_remove(pool, order, from, name, NULL) != 0) ||
-                         (to != 0 && cake__order_put(pool, order, &(cake__scored_t){to, name}, NULL) != 0);
-}
-
 static void update_names(cake__dataset_t *dataset, cake__database_t *database, cake_slice_t key, bool exists)
 {
     cake__page_pool_t *pool = &dataset->garbage.index_pages;
@@ -32,13 +23,13 @@ static void update_names(cake__dataset_t *dataset, cake__database_t *database, c
 static void update_expiries(cake__dataset_t *dataset, cake__database_t *database, const cake__object_t *old_object,
                             const cake__object_t *object)
 {
-    const cake_slice_t key = cake__object_key(object != NULL ? object : old_object);
-    cake__dataset_rescore(dataset, &dataset->garbage.index_pages, &database->by_expiry, key,
-                          old_object == NULL ? 0 : cake__object_expiry(old_object),
-                          object == NULL ? 0 : cake__object_expiry(object));
-    cake__dataset_rescore(dataset, &dataset->garbage.index_pages, &database->by_field_expiry, key,
-                          old_object == NULL ? 0 : cake__object_field_expiry(old_object),
-                          object == NULL ? 0 : cake__object_field_expiry(object));
+    const cake__object_t *either = object != NULL ? object : old_object;
+    cake__expiry_index_move(dataset, database, &database->by_expiry, either,
+                            old_object == NULL ? 0 : cake__object_expiry(old_object),
+                            object == NULL ? 0 : cake__object_expiry(object));
+    cake__expiry_index_move(dataset, database, &database->by_field_expiry, either,
+                            old_object == NULL ? 0 : cake__object_field_expiry(old_object),
+                            object == NULL ? 0 : cake__object_field_expiry(object));
 }
 
 static void update_census(const cake__database_t *database, cake_slice_t key, bool exists)

@@ -5,7 +5,7 @@
  *   members.c    changes of collections                       checksum.h   the running checksum
  *   steps.h      the undo log, commits and rollbacks          garbage.h    freeing memory
  *   database.c   the indexes of a database                    usage.h      the uses of a key, for eviction
- *   deletions.h  the latest deletions, for WATCH
+ *   deletions.h  the latest deletions, for WATCH              expiry_index.h   the keys by expiry time
  *
  *      dataset ──▶ database ──▶ key table (key_table.h) ──▶ object (object.h)
  *
@@ -39,11 +39,10 @@ typedef struct cake__key_census {
     uint64_t counts[CAKE__BUCKETS];
 } cake__key_census_t;
 
-/* The entries of the orders are keys without values. */
 typedef struct cake__database {
     cake__key_table_t objects;
-    cake__order_t by_expiry;       /* The scores are the expiry times of the keys that have a TTL. */
-    cake__order_t by_field_expiry; /* The scores are the earliest expiry times of the fields of hashes. */
+    cake__order_t by_expiry;       /* This order has the keys with a TTL (expiry_index.h). */
+    cake__order_t by_field_expiry; /* This order has the hashes by the earliest expiry time of their fields. */
     /* Only ordered scans need the keys by name, so they build this order. It has the keys whose hashes are less than
      * named_until. The order of the hidden database is always complete. */
     cake__order_t by_name;

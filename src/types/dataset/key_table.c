@@ -105,6 +105,18 @@ cake__object_t *cake__key_table_find(cake__key_table_t *table, cake_slice_t key)
     return NULL;
 }
 
+cake__object_t *cake__key_table_with_hash(const cake__key_table_t *table, uint32_t hash, size_t index)
+{
+    if (table->count == 0)
+        return NULL;
+    for (const key_slot_t *slot = seek_hash(range_of(table, hash), hash); slot->hash == hash && slot->object != NULL;
+         slot++) {
+        if (index-- == 0)
+            return slot->object;
+    }
+    return NULL;
+}
+
 static void prefetch_bytes(const void *start, size_t len)
 {
     for (size_t at = 0; at < len; at += LINE_BYTES)

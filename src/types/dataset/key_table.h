@@ -46,6 +46,8 @@ static inline bool cake__key_table_is_large(const cake__key_table_t *table)
 uint32_t cake__key_table_hash(const cake__key_table_t *table, cake_slice_t key);
 /* Returns NULL if the table lacks the key. */
 cake__object_t *cake__key_table_find(cake__key_table_t *table, cake_slice_t key);
+/* Returns one of the objects that have this hash, or NULL if at most `index` objects have it. */
+cake__object_t *cake__key_table_with_hash(const cake__key_table_t *table, uint32_t hash, size_t index);
 /* Starts to load at most CAKE__PREFETCHED_KEYS objects into the CPU's cache, so that the cache misses overlap. */
 void cake__key_table_prefetch(const cake__key_table_t *table, const cake_slice_t *keys, size_t count);
 /* Returns an object at random. The table must not be empty. */

@@ -23,6 +23,16 @@ static cake__page_pool_t *pool_for(cake__dataset_t *dataset, const cake__collect
     return &dataset->garbage.pages;
 }
 
+/* Moves a name within the order by rank. The score 0 means that the order lacks the name. */
+static void change_rank(cake__dataset_t *dataset, cake__page_pool_t *pool, cake__order_t *order, cake_slice_t name,
+                        uint64_t from, uint64_t to)
+{
+    if (from == to || dataset->is_broken)
+        return;
+    dataset->is_broken = (from != 0 && cake__order_remove(pool, order, from, name, NULL) != 0) ||
+                         (to != 0 && cake__order_put(pool, order, &(cake__scored_t){to, name}, NULL) != 0);
+}
+
 /* Writes or removes step->member, and turns the step into its inverse. Returns 0, CAKE_ENOMEM, or CAKE_ECORRUPT if a
  * member that is to be removed does not exist. */
 static int change_orders(cake__dataset_t *dataset, cake__collection_t *collection, cake__key_kind_t kind,
@@ -30,6 +40,7 @@ static int change_orders(cake__dataset_t *dataset, cake__collection_t *collectio
 {
     cake__page_pool_t *pool = pool_for(dataset, collection);
     cake__scored_t *member = &step->member, old;
+    pool->packs_values = cake__kind_packs_values(kind);
     const int err = step->is_removal ? cake__order_remove(pool, &collection->by_name, 0, member->name, &old)
                                      : cake__order_put(pool, &collection->by_name, member, &old);
     if (err != 0)
@@ -41,7 +52,7 @@ static int change_orders(cake__dataset_t *dataset, cake__collection_t *collectio
     collection->bytes +=
         (step->is_removal ? 0 : cake__member_bytes(member, kind)) - (has_existed ? cake__member_bytes(&old, kind) : 0);
     collection->body.checksum += term_of(step->is_removal ? NULL : member) - term_of(&old);
-    cake__dataset_rescore(dataset, pool, &collection->by_rank, member->name, from, to);
+    change_rank(dataset, pool, &collection->by_rank, member->name, from, to);
     if (kind == CAKE__KEY_HASH && from != to)
         collection->field_due_ms = cake__order_at(&collection->by_rank, 0).score;
     if (has_existed)
@@ -61,8 +72,8 @@ static int exchange_member(cake__dataset_t *dataset, cake__undo_t *step)
     database->bytes += collection->bytes - bytes;
     database->checksum += collection->weight * (collection->body.checksum - checksum);
     if (due_ms != cake__object_field_expiry(step->object))
-        cake__dataset_rescore(dataset, &dataset->garbage.index_pages, &database->by_field_expiry,
-                              cake__object_key(step->object), due_ms, collection->field_due_ms);
+        cake__expiry_index_move(dataset, database, &database->by_field_expiry, step->object, due_ms,
+                                collection->field_due_ms);
     return err;
 }
 

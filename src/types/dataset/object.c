@@ -2,7 +2,6 @@
 
 #define TABLE_BYTES 16u         /* The key table needs about this much for each key. */
 #define ENTRY_BYTES 4u          /* Each entry of a B-tree has this many bytes of overhead. */
-#define BLOB_BYTES  40u         /* A blob needs this much in addition to its contents. */
 #define ROUNDED_MAX (16u << 10) /* The unused end of a larger block is not resident. */
 
 static cake__object_t *allocate_object(const cake_alloc_t *alloc, cake__key_kind_t kind, cake_slice_t key,
@@ -85,7 +84,7 @@ static uint64_t block_bytes(size_t len)
 
 static uint64_t field_bytes(size_t len)
 {
-    return len < CAKE__BLOB_LENGTH ? len : block_bytes(BLOB_BYTES + len);
+    return len < CAKE__BLOB_LENGTH ? len : sizeof(void *) + block_bytes(sizeof(cake__pooled_t) + len);
 }
 
 /* The pages of an order are about four fifths full. */
@@ -101,7 +100,7 @@ uint64_t cake__object_bytes(const cake__object_t *object)
     const size_t len = (size_t)((const uint8_t *)value.data - (const uint8_t *)object) + value.len;
     uint64_t bytes = TABLE_BYTES + block_bytes(len + (object->has_expiry ? sizeof(uint64_t) : 0));
     if (cake__object_expiry(object) != 0)
-        bytes += entry_bytes(cake__object_key(object).len, sizeof(uint64_t));
+        bytes += entry_bytes(sizeof(uint32_t), sizeof(uint64_t));
     if (!cake__object_has_body(object) || cake__object_body(object) == NULL)
         return bytes;
     if (object->kind == CAKE__KEY_STRING)
@@ -112,6 +111,10 @@ uint64_t cake__object_bytes(const cake__object_t *object)
 uint64_t cake__member_bytes(const cake__scored_t *member, cake__key_kind_t kind)
 {
     const bool has_rank = kind == CAKE__KEY_SORTED || member->expires_ms != 0;
+    if (cake__kind_packs_values(kind) && member->value.len <= CAKE__PACKED_VALUE_MAX) {
+        const uint64_t bytes = ENTRY_BYTES + field_bytes(member->name.len) + member->value.len;
+        return bytes + bytes / 16; /* These pages are almost full. */
+    }
     return entry_bytes(member->name.len, member->value.len) +
            (has_rank ? entry_bytes(member->name.len, sizeof member->score) : 0);
 }

@@ -134,6 +134,12 @@ static inline uint64_t cake__object_field_expiry(const cake__object_t *object)
     return hash == NULL ? 0 : hash->field_due_ms;
 }
 
+/* The items of lists and streams are rarely overwritten, so they fill their pages even if they are long. */
+static inline bool cake__kind_packs_values(cake__key_kind_t kind)
+{
+    return kind == CAKE__KEY_LIST || kind == CAKE__KEY_STREAM;
+}
+
 /* Returns an object with room for a value, which the caller fills in, or NULL. */
 cake__object_t *cake__object_new(const cake_alloc_t *alloc, cake__key_kind_t kind, cake_slice_t key, size_t value_len,
                                  uint64_t expires_ms);

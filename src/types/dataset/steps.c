@@ -170,8 +170,7 @@ static void change_expiry(cake__dataset_t *dataset, cake__database_t *database, 
                           uint64_t expires_ms)
 {
     const uint64_t bytes = cake__object_bytes(object), value = cake__checksum_value(object);
-    cake__dataset_rescore(dataset, &dataset->garbage.index_pages, &database->by_expiry, cake__object_key(object),
-                          cake__object_expiry(object), expires_ms);
+    cake__expiry_index_move(dataset, database, &database->by_expiry, object, cake__object_expiry(object), expires_ms);
     cake__object_set_expiry(object, expires_ms);
     database->bytes += cake__object_bytes(object) - bytes;
     database->checksum += cake__checksum_weight(object) * (cake__checksum_value(object) - value);
@@ -348,7 +347,7 @@ static void discard_item(cake__dataset_t *dataset, const cake__undo_t *step)
         cake__free(dataset->alloc, step->item);
     else if (step->kind == CAKE__STEP_LEAF)
         cake__garbage_add(garbage, (cake__garbage_item_t){step->item, CAKE__GARBAGE_LEAF, step->leaf_part},
-                          CAKE__PAGE_BYTES);
+                          ((const cake__page_t *)step->item)->block.size);
     else if (step->kind == CAKE__STEP_FLUSH)
         cake__garbage_add(garbage, (cake__garbage_item_t){step->item, CAKE__GARBAGE_DATABASE, 0},
                           ((const cake__database_t *)step->item)->bytes);

@@ -7,6 +7,7 @@
 #define CAKE_TYPES_STEPS_H
 
 #include "types/dataset/checksum.h"
+#include "types/dataset/expiry_index.h"
 
 typedef enum cake__step_kind {
     CAKE__STEP_OBJECT,   /* `object` has replaced the object `item`. One of the two may be NULL. */
@@ -86,9 +87,6 @@ cake__database_t *cake__database_new(const cake_alloc_t *alloc, unsigned db, uin
 /* Exchanges two objects in the table and in the indexes. Returns false, without any change, if there is no memory. */
 bool cake__database_exchange(cake__dataset_t *dataset, cake__database_t *database, const cake__object_t *old_object,
                              cake__object_t *object);
-/* Moves a name within an order whose entries have no value. The score 0 means that the order lacks the name. */
-void cake__dataset_rescore(cake__dataset_t *dataset, cake__page_pool_t *pool, cake__order_t *order, cake_slice_t name,
-                           uint64_t from, uint64_t to);
 
 /* strings.c and members.c. The changes get the object of the effect's key, and return the errors of
  * cake__dataset_change. The object may be NULL only for the first two. */

@@ -8,8 +8,9 @@
 
 #define SIGN        (UINT64_C(1) << 63)
 #define LEVELS_MAX  32u
-#define SPLIT_BYTES (CAKE__PAGE_BYTES / 8 * 7) /* A fuller page is split, because it would soon be copied again. */
+#define ROOT_BYTES  272u /* A new root has room for its two links and any key. */
 #define SHRINK_MIN  256u
+#define LONG_LEAVES 16u /* An order with this many leaves starts a further one at the full size. */
 
 /* A path leads from the root to an entry, and is indexed by level. No snapshot shares its pages. */
 typedef struct {
@@ -42,12 +43,13 @@ double cake__score_of(uint64_t sortable)
 bool cake__order_find(const cake__order_t *order, uint64_t score, cake_slice_t name, cake__scored_t *out)
 {
     const cake__page_t *page = order->root;
+    cake__search_t search = {score, name};
     size_t slot;
     if (order->flat != NULL)
         return cake__flat_find(order->flat, name, out);
     for (; page != NULL && page->level > 0; page = cake__page_link(page, slot).child)
-        (void)cake__page_search(page, score, name, &slot);
-    if (page == NULL || !cake__page_search(page, score, name, &slot))
+        (void)cake__page_search(page, &search, &slot);
+    if (page == NULL || !cake__page_search(page, &search, &slot))
         return false;
     cake__entry_unpack(cake__page_entry(page, slot), out);
     return true;
@@ -63,11 +65,12 @@ static size_t count_before(const cake__page_t *page, size_t slot)
 
 size_t cake__order_place(const cake__order_t *order, uint64_t score, cake_slice_t name)
 {
+    cake__search_t search = {score, name};
     size_t rank = 0, slot;
     if (order->flat != NULL)
         return cake__flat_place(order->flat, score, name);
     for (const cake__page_t *page = order->root; page != NULL;) {
-        (void)cake__page_search(page, score, name, &slot);
+        (void)cake__page_search(page, &search, &slot);
         rank += count_before(page, slot);
         page = page->level == 0 ? NULL : cake__page_link(page, slot).child;
     }
@@ -150,11 +153,12 @@ static bool replace_page(order_path_t *path, unsigned level, size_t room)
  * the key belongs. */
 static int find_path(order_path_t *path, unsigned last_level, uint64_t score, cake_slice_t name)
 {
+    cake__search_t search = {score, name};
     unsigned level = path->order->root->level;
     for (path->pages[level] = path->order->root;; level--) {
-        if (cake__page_pool_shares(path->pool, path->pages[level]->epoch) && !replace_page(path, level, 0))
+        if (cake__page_pool_shares(path->pool, path->pages[level]->block.epoch) && !replace_page(path, level, 0))
             return CAKE_ENOMEM;
-        const bool is_found = cake__page_search(path->pages[level], score, name, &path->slots[level]);
+        const bool is_found = cake__page_search(path->pages[level], &search, &path->slots[level]);
         if (level == last_level)
             return is_found ? 0 : CAKE_ENOTFOUND;
         path->pages[level - 1] = cake__page_link(path->pages[level], path->slots[level]).child;
@@ -187,7 +191,7 @@ static bool add_level(order_path_t *path)
     const cake__page_link_t link = {path->order->root, path->order->count};
     const unsigned level = link.child->level + 1u;
     cake__packed_t entry;
-    cake__page_t *root = level < LEVELS_MAX ? cake__page_new(path->pool, level, CAKE__PACKED_BYTES) : NULL;
+    cake__page_t *root = level < LEVELS_MAX ? cake__page_new(path->pool, level, ROOT_BYTES, 2) : NULL;
     if (root == NULL)
         return false;
     (void)cake__entry_pack(path->pool, &(cake__scored_t){.value = cake__slice(&link, sizeof link)}, &entry);
@@ -237,11 +241,15 @@ static size_t choose_cut(const order_path_t *path, unsigned level, size_t slot)
     return is_first || is_last ? slot : cake__page_middle(path->pages[level]);
 }
 
-static cake__page_t *make_half(cake__page_pool_t *pool, cake__page_t *page, size_t from, size_t to, size_t room)
+static cake__page_t *make_half(const order_path_t *path, cake__page_t *page, size_t from, size_t to, size_t room)
 {
     if (to - from == page->count)
         return page;
-    return cake__page_copy(pool, page, from, to, from == to ? CAKE__PAGE_BYTES / 4 : room);
+    if (from < to)
+        return cake__page_copy(path->pool, page, from, to, room);
+    const size_t share = path->order->count >= (size_t)LONG_LEAVES * page->count ? 1 : 4;
+    return cake__page_new(path->pool, 0, (size_t)cake__max_u64(cake__page_entry_bytes(page) / share, room),
+                          (size_t)cake__max_u64(page->count / share, 1));
 }
 
 static int split_page(order_path_t *path, unsigned level, size_t slot, const cake__packed_t *entry)
@@ -249,8 +257,8 @@ static int split_page(order_path_t *path, unsigned level, size_t slot, const cak
     cake__page_t *page = path->pages[level];
     const size_t cut = choose_cut(path, level, slot);
     const bool goes_left = slot < cut || cut == 0;
-    cake__page_t *halves[] = {make_half(path->pool, page, 0, cut, goes_left ? entry->len : 0),
-                              make_half(path->pool, page, cut, page->count, goes_left ? 0 : entry->len)};
+    cake__page_t *halves[] = {make_half(path, page, 0, cut, goes_left ? entry->len : 0),
+                              make_half(path, page, cut, page->count, goes_left ? 0 : entry->len)};
     int err = halves[0] == NULL || halves[1] == NULL ? CAKE_ENOMEM : 0;
     if (err == 0) {
         place_entry(path, halves[!goes_left], goes_left ? slot : slot - cut, entry);
@@ -268,7 +276,7 @@ static int split_page(order_path_t *path, unsigned level, size_t slot, const cak
 static int insert_entry(order_path_t *path, unsigned level, size_t slot, const cake__packed_t *entry)
 {
     if (!cake__page_has_room(path->pages[level], entry)) {
-        if (path->pages[level]->used + entry->len > SPLIT_BYTES)
+        if (cake__page_needs_split(path->pages[level], entry))
             return split_page(path, level, slot, entry);
         if (!replace_page(path, level, entry->len))
             return CAKE_ENOMEM;
@@ -313,7 +321,7 @@ int cake__order_put(cake__page_pool_t *pool, cake__order_t *order, cake__scored_
     if (!cake__entry_pack(pool, entry, &packed))
         return CAKE_ENOMEM;
     if (order->root == NULL)
-        order->root = cake__page_new(pool, 0, packed.len);
+        order->root = cake__page_new(pool, 0, packed.len, 1);
     int err = order->root == NULL ? CAKE_ENOMEM : find_path(&path, 0, entry->score, entry->name);
     if (err != CAKE_ENOMEM)
         err = err == 0 ? replace_entry(&path, &packed, old) : add_entry(&path, &packed);
@@ -342,7 +350,7 @@ static void remove_entry(order_path_t *path, unsigned level)
         cake__entry_retire_blobs(path->pool, cake__page_entry(page, path->slots[level]));
         (void)cake__page_remove(page, path->slots[level]);
         if (page->count > 0) {
-            if (page->size > cake__max_u64(path->pool->page_min, SHRINK_MIN) && page->used < page->size / 4)
+            if (page->block.size > cake__max_u64(path->pool->page_min, SHRINK_MIN) && page->used < page->block.size / 4)
                 (void)replace_page(path, level, 0);
             remove_levels(path->pool, path->order);
             return;
@@ -400,9 +408,7 @@ bool cake__order_clone(cake__page_pool_t *pool, const cake__order_t *order, cake
 
 void cake__order_clear(cake__page_pool_t *pool, cake__order_t *order)
 {
-    if (order->root != NULL) {
-        order->root->next = pool->dropped;
-        pool->dropped = order->root;
-    }
+    if (order->root != NULL)
+        cake__page_drop(pool, order->root);
     *order = (cake__order_t){0};
 }

@@ -10,7 +10,7 @@
 #include "types/encoding/order.h"
 
 #define KEYS       3000u
-#define TEXT_BYTES 300u
+#define TEXT_BYTES 2400u
 
 /* The model is an array in which key i sorts before key i + 1. */
 typedef struct {
@@ -21,6 +21,7 @@ typedef struct {
 typedef struct {
     cake__random_t random;
     uint64_t failure_odds;
+    uint64_t long_odds; /* Unless this is 0, some values are too long even for a pool that packs values. */
     size_t live_blocks;
     cake__page_hold_t hold;
     cake__page_pool_t pool;
@@ -41,7 +42,7 @@ static void *resize_or_fail(void *context, void *block, size_t size)
 static cake__scored_t make_entry(uint32_t key, size_t value_len, uint8_t text[TEXT_BYTES])
 {
     memset(text, (int)(key + value_len), TEXT_BYTES);
-    memset(text + 4, 'n', TEXT_BYTES / 2);
+    memset(text + 4, 'n', 150);
     cake__store_be(text, key, 4);
     return (cake__scored_t){key / 1000, cake__slice(text, key % 5 == 0 ? 4 + key % 140 : 4 + key % 9),
                             cake__slice(text + TEXT_BYTES - value_len, value_len), value_len % 3};
@@ -81,7 +82,8 @@ static void assert_order(const cake__order_t *order, const order_model_t *model)
 static void change_key(order_trial_t *trial, uint32_t key, bool is_put)
 {
     uint8_t text[TEXT_BYTES];
-    const size_t value_len = (size_t)cake__random_below(&trial->random, 140);
+    const bool is_long = trial->long_odds != 0 && cake__random_below(&trial->random, trial->long_odds) == 0;
+    const size_t value_len = (size_t)cake__random_below(&trial->random, is_long ? CAKE__PACKED_VALUE_MAX + 150 : 140);
     cake__scored_t entry = make_entry(key, value_len, text), old;
     trial->pool.part = 0;
     const int err = is_put ? cake__order_put(&trial->pool, &trial->order, &entry, &old)
@@ -114,12 +116,14 @@ static void replace_with_clone(order_trial_t *trial)
 /* Each round fills or drains the order, upward, downward or at random. Every other round runs during a snapshot. */
 static void run_trial(uint64_t seed, uint64_t failure_odds)
 {
-    order_trial_t trial = {.failure_odds = failure_odds};
+    static const uint64_t long_odds[] = {0, 1, 30};
+    order_trial_t trial = {.failure_odds = failure_odds, .long_odds = long_odds[seed % 3]};
     const cake_alloc_t alloc = {resize_or_fail, &trial};
     trial.pool = (cake__page_pool_t){&alloc, .hold = &trial.hold};
     cake__random_init(&trial.random, seed);
     for (unsigned round = 0; round < 12; round++) {
         const uint64_t direction = cake__random_below(&trial.random, 3), puts = cake__random_below(&trial.random, 4);
+        trial.pool.packs_values = trial.long_odds != 0 && round != 6;
         trial.snapshot = trial.order;
         trial.frozen = trial.model;
         trial.pool.epoch += round % 2;
@@ -173,7 +177,62 @@ static void a_list_fills_its_pages_and_shrinks_with_its_entries(void **state)
                          0);
     cake__page_pool_collect(&trial.pool, 0);
     assert_int_equal(trial.live_blocks, 1);
-    assert_true(trial.order.root->size <= 256);
+    assert_true(trial.order.root->block.size <= 256);
+    cake__order_clear(&trial.pool, &trial.order);
+    cake__page_pool_collect(&trial.pool, SIZE_MAX);
+}
+
+static size_t count_page_bytes(const cake__page_t *page)
+{
+    size_t bytes = page->block.size;
+    for (size_t slot = 0; page->level > 0 && slot < page->count; slot++)
+        bytes += count_page_bytes(cake__page_link(page, slot).child);
+    return bytes;
+}
+
+static void packed_values_of_any_length_fill_their_pages(void **state)
+{
+    static const uint8_t value[CAKE__PACKED_VALUE_MAX];
+    for (size_t len = 100; len <= sizeof value; len += 97) {
+        order_trial_t trial = {.pool.packs_values = true};
+        const cake_alloc_t alloc = {resize_or_fail, &trial};
+        const size_t count = 4000, entry_bytes = 6 + 8 + len;
+        uint8_t name[8];
+        trial.pool.alloc = &alloc;
+        for (uint64_t i = 0; i < count; i++) {
+            cake__store_be(name, i, sizeof name);
+            cake__scored_t entry = {0, cake__slice(name, sizeof name), cake__slice(value, len)};
+            assert_int_equal(cake__order_put(&trial.pool, &trial.order, &entry, NULL), 0);
+            cake__page_pool_collect(&trial.pool, 0);
+        }
+        assert_in_range(trial.live_blocks, 1, count / 5);
+        assert_in_range(count_page_bytes(trial.order.root), count * len, count * entry_bytes * 118 / 100);
+        cake__order_clear(&trial.pool, &trial.order);
+        cake__page_pool_collect(&trial.pool, SIZE_MAX);
+    }
+}
+
+/* The search skips the bytes that a name shares with both of its neighbors, which must not hide a difference. */
+static void names_with_long_common_prefixes_keep_their_order(void **state)
+{
+    order_trial_t trial = {0};
+    const cake_alloc_t alloc = {resize_or_fail, &trial};
+    trial.pool.alloc = &alloc;
+    cake__random_init(&trial.random, 1);
+    for (unsigned i = 0; i < 20000; i++) {
+        uint8_t name[140];
+        for (size_t at = 0; at < sizeof name; at++)
+            name[at] = cake__random_below(&trial.random, 20) == 0;
+        const size_t len = (size_t)cake__random_below(&trial.random, sizeof name);
+        cake__scored_t entry = {cake__random_below(&trial.random, 3), cake__slice(name, len)};
+        assert_int_equal(cake__order_put(&trial.pool, &trial.order, &entry, NULL), 0);
+    }
+    for (size_t rank = 1; rank < trial.order.count; rank++) {
+        const cake__scored_t before = cake__order_at(&trial.order, rank - 1), now = cake__order_at(&trial.order, rank);
+        assert_true(before.score != now.score ? before.score < now.score
+                                              : cake__slice_compare(before.name, now.name) < 0);
+        assert_int_equal(cake__order_place(&trial.order, now.score, now.name), rank);
+    }
     cake__order_clear(&trial.pool, &trial.order);
     cake__page_pool_collect(&trial.pool, SIZE_MAX);
 }
@@ -199,6 +258,8 @@ int main(void)
         cmocka_unit_test(an_order_and_its_snapshots_behave_like_sorted_arrays),
         cmocka_unit_test(a_failed_allocation_changes_nothing),
         cmocka_unit_test(a_list_fills_its_pages_and_shrinks_with_its_entries),
+        cmocka_unit_test(packed_values_of_any_length_fill_their_pages),
+        cmocka_unit_test(names_with_long_common_prefixes_keep_their_order),
         cmocka_unit_test(scores_sort_as_numbers),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

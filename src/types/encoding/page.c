@@ -1,38 +1,79 @@
 #include "types/encoding/page.h"
 
+#include "base/bytes.h"
+
 #define HEADER_BYTES offsetof(cake__page_t, slots)
 #define SLOT_BYTES   sizeof(uint16_t)
 #define NAME_SHIFT   7u /* The first two bytes of an entry hold the length of the value, that of the name, and flags. */
 #define HAS_SCORE    (1u << 14)
 #define HAS_EXPIRY   (1u << 15)
 
+#define MEDIUM_CODE (CAKE__BLOB_LENGTH - 1) /* A value with this code starts with a u16 that holds its length. */
+
 #define ENTRIES_PER_FREE 32u /* Visiting this many entries takes about as long as freeing one block. */
+#define ENTRIES_MIN      24u /* A full page has about this many entries or more, so its unused end is small. */
+#define PAGE_BYTES_MAX   14336u /* jemalloc adds 4 KiB to each larger block. */
 
-typedef struct {
-    size_t len;
-    uint8_t bytes[];
-} blob_body_t;
-
-/* A blob is the header of a page with the size 0, followed by a body. */
-static blob_body_t *body_of(cake__page_t *blob)
-{
-    return (void *)(blob + 1);
-}
-
-static cake__page_t *load_blob(const uint8_t *at)
+static cake__pooled_t *load_blob(const uint8_t *at)
 {
     void *blob;
     memcpy(&blob, at, sizeof blob);
     return blob;
 }
 
+static cake_slice_t bytes_of(const cake__pooled_t *blob)
+{
+    return cake__slice(blob + 1, blob->size);
+}
+
+/* Writes the address of a new blob with these bytes. Returns false if there is no memory. */
+static bool store_blob(const cake__page_pool_t *pool, cake_slice_t bytes, uint8_t *at)
+{
+    cake__pooled_t *blob = bytes.len > UINT32_MAX ? NULL : cake__malloc(pool->alloc, sizeof *blob + bytes.len);
+    if (blob == NULL)
+        return false;
+    *blob = (cake__pooled_t){NULL, pool->epoch, (uint32_t)bytes.len};
+    memcpy(blob + 1, bytes.data, bytes.len);
+    memcpy(at, (const void *)&blob, sizeof(void *));
+    return true;
+}
+
+static void push_block(cake__pooled_t **list, cake__pooled_t *block)
+{
+    block->next = *list;
+    *list = block;
+}
+
+static cake__pooled_t *pop_block(cake__pooled_t **list)
+{
+    cake__pooled_t *block = *list;
+    *list = block->next;
+    return block;
+}
+
+static void retire_block(cake__page_pool_t *pool, cake__pooled_t *block)
+{
+    if (pool->hold == NULL || !cake__page_pool_shares(pool, block->epoch)) {
+        push_block(&pool->retired, block);
+        return;
+    }
+    push_block(&pool->hold->pages[pool->part], block);
+    pool->hold->bytes[pool->part] += block->size;
+    pool->hold->count++;
+}
+
 /* ---- Entries ----------------------------------------------------------------------------------------------------- */
+
+static unsigned load_u16(const uint8_t *at)
+{
+    uint16_t number;
+    memcpy(&number, at, sizeof number);
+    return number;
+}
 
 static unsigned flags_of(const uint8_t *packed)
 {
-    uint16_t flags;
-    memcpy(&flags, packed, sizeof flags);
-    return flags;
+    return load_u16(packed);
 }
 
 static unsigned value_code(unsigned flags)
@@ -45,26 +86,41 @@ static unsigned name_code(unsigned flags)
     return flags >> NAME_SHIFT & CAKE__BLOB_LENGTH;
 }
 
-static size_t field_bytes(unsigned code)
+static size_t name_bytes(unsigned flags)
 {
-    return code == CAKE__BLOB_LENGTH ? sizeof(void *) : code;
+    return name_code(flags) == CAKE__BLOB_LENGTH ? sizeof(void *) : name_code(flags);
+}
+
+static inline size_t name_offset(const uint8_t *packed)
+{
+    const unsigned code = value_code(flags_of(packed));
+    if (code < MEDIUM_CODE)
+        return sizeof(uint16_t) + code;
+    return code == MEDIUM_CODE ? 2 * sizeof(uint16_t) + load_u16(packed + sizeof(uint16_t))
+                               : sizeof(uint16_t) + sizeof(void *);
 }
 
 static size_t entry_bytes(const uint8_t *packed)
 {
     const unsigned flags = flags_of(packed);
-    return sizeof(uint16_t) + field_bytes(value_code(flags)) + field_bytes(name_code(flags)) +
-           (flags & HAS_SCORE ? sizeof(uint64_t) : 0) + (flags & HAS_EXPIRY ? sizeof(uint64_t) : 0);
+    return name_offset(packed) + name_bytes(flags) + (flags & HAS_SCORE ? sizeof(uint64_t) : 0) +
+           (flags & HAS_EXPIRY ? sizeof(uint64_t) : 0);
 }
 
-static inline cake_slice_t read_field(const uint8_t **at, unsigned code)
+static inline cake_slice_t read_value(const uint8_t *packed)
 {
-    const uint8_t *field = *at;
-    *at += field_bytes(code);
-    if (code != CAKE__BLOB_LENGTH)
-        return cake__slice(field, code);
-    const blob_body_t *body = body_of(load_blob(field));
-    return cake__slice(body->bytes, body->len);
+    const unsigned code = value_code(flags_of(packed));
+    const uint8_t *at = packed + sizeof(uint16_t);
+    if (code < MEDIUM_CODE)
+        return cake__slice(at, code);
+    return code == MEDIUM_CODE ? cake__slice(at + sizeof(uint16_t), load_u16(at)) : bytes_of(load_blob(at));
+}
+
+static inline cake_slice_t read_name(const uint8_t **at, unsigned flags)
+{
+    const uint8_t *name = *at;
+    *at += name_bytes(flags);
+    return name_code(flags) != CAKE__BLOB_LENGTH ? cake__slice(name, name_code(flags)) : bytes_of(load_blob(name));
 }
 
 static inline uint64_t read_number(const uint8_t **at, bool is_stored)
@@ -80,9 +136,9 @@ static inline uint64_t read_number(const uint8_t **at, bool is_stored)
 void cake__entry_unpack(const uint8_t *packed, cake__scored_t *out)
 {
     const unsigned flags = flags_of(packed);
-    const uint8_t *at = packed + sizeof(uint16_t);
-    out->value = read_field(&at, value_code(flags));
-    out->name = read_field(&at, name_code(flags));
+    const uint8_t *at = packed + name_offset(packed);
+    out->value = read_value(packed);
+    out->name = read_name(&at, flags);
     out->score = read_number(&at, flags & HAS_SCORE);
     out->expires_ms = read_number(&at, flags & HAS_EXPIRY);
 }
@@ -101,15 +157,21 @@ static bool append_field(cake__page_pool_t *pool, cake_slice_t field, unsigned s
     if (field.len < CAKE__BLOB_LENGTH) {
         append_bytes(out, field.data, field.len);
     } else {
-        cake__page_t *blob = cake__malloc(pool->alloc, sizeof *blob + sizeof(blob_body_t) + field.len);
-        if (blob == NULL)
+        if (!store_blob(pool, field, out->bytes + out->len))
             return false;
-        *blob = (cake__page_t){.epoch = pool->epoch};
-        body_of(blob)->len = field.len;
-        memcpy(body_of(blob)->bytes, field.data, field.len);
-        append_bytes(out, (const void *)&blob, sizeof(void *));
+        out->len += sizeof(void *);
     }
     *flags |= (uint16_t)(cake__min_u64(field.len, CAKE__BLOB_LENGTH) << shift);
+    return true;
+}
+
+static bool append_value(cake__page_pool_t *pool, cake_slice_t value, uint16_t *flags, cake__packed_t *out)
+{
+    if (value.len < MEDIUM_CODE || value.len > (pool->packs_values ? CAKE__PACKED_VALUE_MAX : MEDIUM_CODE))
+        return append_field(pool, value, 0, flags, out);
+    append_bytes(out, &(uint16_t){(uint16_t)value.len}, sizeof(uint16_t));
+    append_bytes(out, value.data, value.len);
+    *flags |= MEDIUM_CODE;
     return true;
 }
 
@@ -118,7 +180,7 @@ bool cake__entry_pack(cake__page_pool_t *pool, const cake__scored_t *entry, cake
     uint16_t flags = (uint16_t)((entry->score != 0 ? HAS_SCORE : 0) | (entry->expires_ms != 0 ? HAS_EXPIRY : 0));
     out->len = sizeof flags;
     const bool has_memory =
-        append_field(pool, entry->value, 0, &flags, out) && append_field(pool, entry->name, NAME_SHIFT, &flags, out);
+        append_value(pool, entry->value, &flags, out) && append_field(pool, entry->name, NAME_SHIFT, &flags, out);
     memcpy(out->bytes, &flags, sizeof flags);
     if (!has_memory)
         cake__entry_retire_blobs(pool, out->bytes);
@@ -133,68 +195,93 @@ void cake__entry_retire_blobs(cake__page_pool_t *pool, const uint8_t *packed)
 {
     const unsigned flags = flags_of(packed);
     if (value_code(flags) == CAKE__BLOB_LENGTH)
-        cake__page_retire(pool, load_blob(packed + sizeof(uint16_t)));
+        retire_block(pool, load_blob(packed + sizeof(uint16_t)));
     if (name_code(flags) == CAKE__BLOB_LENGTH)
-        cake__page_retire(pool, load_blob(packed + sizeof(uint16_t) + field_bytes(value_code(flags))));
+        retire_block(pool, load_blob(packed + name_offset(packed)));
 }
 
-/* Comparing eight bytes at a time is faster than a call of memcmp for the usual short names. */
-static inline int compare_names(cake_slice_t left, cake_slice_t right)
+/* The first *common bytes of the names are known to be equal, and the function raises that number. Comparing eight
+ * bytes at a time is faster than a call of memcmp for the usual short names. */
+static inline int compare_names(cake_slice_t left, cake_slice_t right, size_t *common)
 {
     const uint8_t *a = left.data, *b = right.data;
-    const size_t common = left.len < right.len ? left.len : right.len;
-    if (common < sizeof(uint64_t) || common >= CAKE__BLOB_LENGTH)
+    const size_t len = left.len < right.len ? left.len : right.len;
+    if (len < sizeof(uint64_t) || len >= CAKE__BLOB_LENGTH)
         return cake__slice_compare(left, right);
-    const size_t last = common - sizeof(uint64_t);
-    for (size_t at = 0;; at += sizeof(uint64_t)) {
-        uint64_t x, y;
+    const size_t last = len - sizeof(uint64_t);
+    for (size_t at = *common;; at += sizeof(uint64_t)) {
         at = at < last ? at : last;
-        memcpy(&x, a + at, sizeof x);
-        memcpy(&y, b + at, sizeof y);
-        if (x != y && __BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__)
-            return __builtin_bswap64(x) < __builtin_bswap64(y) ? -1 : 1;
-        if (x != y)
-            return x < y ? -1 : 1;
-        if (at == last)
-            return (left.len > right.len) - (left.len < right.len);
+        const uint64_t x = cake__load_be(a + at, sizeof x), y = cake__load_be(b + at, sizeof y);
+        if (x != y || at == last) {
+            *common = at;
+            return x != y ? (x < y ? -1 : 1) : (left.len > right.len) - (left.len < right.len);
+        }
     }
 }
 
-static inline int compare_entry(const uint8_t *packed, uint64_t score, cake_slice_t name)
+/* Works like compare_names. An entry with another score has no bytes in common with the key. */
+static inline int compare_entry(const uint8_t *packed, const cake__search_t *search, size_t *common)
 {
     const unsigned flags = flags_of(packed);
-    const uint8_t *at = packed + sizeof(uint16_t) + field_bytes(value_code(flags));
-    const cake_slice_t own_name = read_field(&at, name_code(flags));
-    const uint64_t own_score = read_number(&at, flags & HAS_SCORE);
-    return own_score != score ? (own_score < score ? -1 : 1) : compare_names(own_name, name);
+    const uint8_t *at = packed + name_offset(packed);
+    const cake_slice_t name = read_name(&at, flags);
+    const uint64_t score = read_number(&at, flags & HAS_SCORE);
+    if (score == search->score)
+        return compare_names(name, search->name, common);
+    *common = 0;
+    return score < search->score ? -1 : 1;
 }
 
 /* ---- Pages ------------------------------------------------------------------------------------------------------- */
 
-bool cake__page_search(const cake__page_t *page, uint64_t score, cake_slice_t name, size_t *slot)
+/* A search that has stayed at one end of the order so far tries that end first, which suits lists and streams. */
+bool cake__page_search(const cake__page_t *page, cake__search_t *search, size_t *slot)
 {
     const size_t ignored = page->level > 0;
-    size_t from = ignored, to = page->count;
-    while (from < to) {
-        const size_t middle = (from + to) / 2;
-        const int order = compare_entry(cake__page_entry(page, middle), score, name);
-        if (order == 0) {
-            *slot = middle;
-            return true;
+    size_t from = ignored, to = page->count, low_common = search->low_common, high_common = search->high_common;
+    size_t probe = search->has_low == search->has_high ? (from + to) / 2 : search->has_low ? to - 1 : from;
+    int order = -1;
+    for (; order != 0 && from < to; probe = (from + to) / 2) {
+        size_t common = low_common < high_common ? low_common : high_common;
+        __builtin_prefetch(cake__page_entry(page, (from + probe) / 2));
+        __builtin_prefetch(cake__page_entry(page, (probe + to) / 2));
+        order = compare_entry(cake__page_entry(page, probe), search, &common);
+        if (order <= 0) {
+            from = probe + 1;
+            low_common = common;
+        } else {
+            to = probe;
+            high_common = common;
         }
-        if (order < 0)
-            from = middle + 1;
-        else
-            to = middle;
     }
-    *slot = from - ignored;
-    return false;
+    search->low_common = low_common;
+    search->high_common = high_common;
+    search->has_low |= from > ignored;
+    search->has_high |= from < page->count;
+    *slot = from - (order == 0 ? 1 : ignored);
+    return order == 0;
+}
+
+/* Returns the largest size of a page whose entries have this average size. */
+static size_t limit_for(size_t bytes, size_t count)
+{
+    if (bytes * ENTRIES_MIN <= count * CAKE__PAGE_BYTES)
+        return CAKE__PAGE_BYTES;
+    return cake__size_class((size_t)cake__min_u64(bytes * ENTRIES_MIN / count, PAGE_BYTES_MAX));
+}
+
+/* A page that is more than seven eighths full would soon be copied again. */
+bool cake__page_needs_split(const cake__page_t *page, const cake__packed_t *entry)
+{
+    const size_t bytes = page->used + SLOT_BYTES + entry->len;
+    return bytes > limit_for(bytes, page->count + 1u) / 8 * 7;
 }
 
 size_t cake__page_middle(const cake__page_t *page)
 {
     size_t slot = 0;
-    for (size_t bytes = 0; bytes < page->used / 2; slot++)
+    CAKE_ASSERT(page->count > 1);
+    for (size_t bytes = 0; bytes < page->used / 2 && slot + 1 < page->count; slot++)
         bytes += SLOT_BYTES + entry_bytes(cake__page_entry(page, slot));
     return slot;
 }
@@ -229,28 +316,29 @@ void cake__page_restore(cake__page_t *page, size_t slot, uint16_t offset)
 }
 
 /* A page gets an eighth more than it needs, so that many changes share the cost of a copy. */
-static size_t size_for(const cake__page_pool_t *pool, size_t bytes)
+cake__page_t *cake__page_new(cake__page_pool_t *pool, unsigned level, size_t bytes, size_t count)
 {
-    const size_t wanted = (size_t)cake__max_u64(bytes + bytes / 8, cake__max_u64(pool->page_min, 64));
-    return (size_t)cake__min_u64(cake__size_class(wanted), CAKE__PAGE_BYTES);
-}
-
-cake__page_t *cake__page_new(cake__page_pool_t *pool, unsigned level, size_t bytes)
-{
-    const uint16_t size = (uint16_t)size_for(pool, HEADER_BYTES + SLOT_BYTES + bytes);
+    const size_t needed = HEADER_BYTES + count * SLOT_BYTES + bytes;
+    const uint64_t wanted = cake__max_u64(needed + needed / 8, cake__max_u64(pool->page_min, 64));
+    const size_t size =
+        cake__size_class((size_t)cake__max_u64(needed, cake__min_u64(wanted, limit_for(needed, count))));
+    CAKE_ASSERT(size <= PAGE_BYTES_MAX);
     cake__page_t *page = cake__malloc(pool->alloc, size);
     if (page != NULL)
-        *page = (cake__page_t){NULL, pool->epoch, size, .heap = size, .used = HEADER_BYTES, .level = (uint16_t)level};
+        *page = (cake__page_t){{NULL, pool->epoch, (uint32_t)size},
+                               .heap = (uint16_t)size,
+                               .used = HEADER_BYTES,
+                               .level = (uint16_t)level};
     return page;
 }
 
 cake__page_t *cake__page_copy(cake__page_pool_t *pool, const cake__page_t *page, size_t from, size_t to, size_t room)
 {
     const bool is_whole = to - from == page->count;
-    size_t bytes = is_whole ? page->used - HEADER_BYTES : 0;
+    size_t bytes = is_whole ? cake__page_entry_bytes(page) : 0;
     for (size_t slot = from; !is_whole && slot < to; slot++)
-        bytes += SLOT_BYTES + entry_bytes(cake__page_entry(page, slot));
-    cake__page_t *copy = cake__page_new(pool, page->level, bytes + room);
+        bytes += entry_bytes(cake__page_entry(page, slot));
+    cake__page_t *copy = cake__page_new(pool, page->level, bytes + room, to - from + (room > 0));
     if (copy == NULL)
         return NULL;
     size_t heap = copy->heap;
@@ -262,59 +350,44 @@ cake__page_t *cake__page_copy(cake__page_pool_t *pool, const cake__page_t *page,
         copy->slots[slot - from] = (uint16_t)heap;
     }
     copy->heap = (uint16_t)heap;
-    copy->used = (uint16_t)(HEADER_BYTES + bytes);
+    copy->used = (uint16_t)(HEADER_BYTES + (to - from) * SLOT_BYTES + bytes);
     copy->count = (uint16_t)(to - from);
     return copy;
 }
 
 /* ---- The pool ---------------------------------------------------------------------------------------------------- */
 
-static void push_page(cake__page_t **list, cake__page_t *page)
-{
-    page->next = *list;
-    *list = page;
-}
-
-static cake__page_t *pop_page(cake__page_t **list)
-{
-    cake__page_t *page = *list;
-    *list = page->next;
-    return page;
-}
-
 void cake__page_retire(cake__page_pool_t *pool, cake__page_t *page)
 {
-    if (pool->hold == NULL || !cake__page_pool_shares(pool, page->epoch)) {
-        push_page(&pool->retired, page);
-        return;
-    }
-    push_page(&pool->hold->pages[pool->part], page);
-    pool->hold->bytes[pool->part] += page->size != 0 ? page->size : body_of(page)->len;
-    pool->hold->count++;
+    retire_block(pool, &page->block);
 }
 
-/* Gives an entry its own blobs. Returns false if there is no memory. */
+void cake__page_drop(cake__page_pool_t *pool, cake__page_t *page)
+{
+    push_block(&pool->dropped, &page->block);
+}
+
+/* Gives an entry its own blobs. Returns false, and leaves the entry without any, if there is no memory. */
 static bool clone_blobs(cake__page_pool_t *pool, uint8_t *entry)
 {
-    const unsigned flags = flags_of(entry);
-    cake__scored_t fields;
-    cake__packed_t packed;
-    if (value_code(flags) != CAKE__BLOB_LENGTH && name_code(flags) != CAKE__BLOB_LENGTH)
-        return true;
-    cake__entry_unpack(entry, &fields);
-    if (!cake__entry_pack(pool, &fields, &packed))
+    const bool has_long_value = value_code(flags_of(entry)) == CAKE__BLOB_LENGTH;
+    uint8_t *value = entry + sizeof(uint16_t), *name = entry + name_offset(entry);
+    if (has_long_value && !store_blob(pool, bytes_of(load_blob(value)), value))
         return false;
-    memcpy(entry, packed.bytes, packed.len);
-    return true;
+    if (name_code(flags_of(entry)) != CAKE__BLOB_LENGTH || store_blob(pool, bytes_of(load_blob(name)), name))
+        return true;
+    if (has_long_value)
+        retire_block(pool, load_blob(value));
+    return false;
 }
 
 /* The clone counts only the entries that it already owns, so the pool can take it apart after a failure. */
 cake__page_t *cake__page_clone(cake__page_pool_t *pool, const cake__page_t *page)
 {
-    cake__page_t *clone = cake__memdup(pool->alloc, page, page->size);
+    cake__page_t *clone = cake__memdup(pool->alloc, page, page->block.size);
     if (clone == NULL)
         return NULL;
-    clone->epoch = pool->epoch;
+    clone->block.epoch = pool->epoch;
     for (clone->count = 0; clone->count < page->count; clone->count++) {
         uint8_t *entry = (uint8_t *)clone + clone->slots[clone->count];
         if (!clone_blobs(pool, entry))
@@ -330,15 +403,15 @@ cake__page_t *cake__page_clone(cake__page_pool_t *pool, const cake__page_t *page
     }
     if (clone->count == page->count)
         return clone;
-    push_page(&pool->dropped, clone);
+    cake__page_drop(pool, clone);
     return NULL;
 }
 
 /* Frees the pages and blobs of a list, and returns the rest of the budget. */
-static size_t free_pages(const cake__page_pool_t *pool, cake__page_t **list, size_t budget)
+static size_t free_pages(const cake__page_pool_t *pool, cake__pooled_t **list, size_t budget)
 {
     for (; budget > 0 && *list != NULL; budget--)
-        cake__free(pool->alloc, pop_page(list));
+        cake__free(pool->alloc, pop_block(list));
     return budget;
 }
 
@@ -347,7 +420,7 @@ static void take_apart(cake__page_pool_t *pool, cake__page_t *page)
     for (size_t slot = 0; slot < page->count; slot++) {
         cake__entry_retire_blobs(pool, cake__page_entry(page, slot));
         if (page->level > 0)
-            push_page(&pool->dropped, cake__page_link(page, slot).child);
+            cake__page_drop(pool, cake__page_link(page, slot).child);
     }
     cake__page_retire(pool, page);
 }
@@ -364,8 +437,9 @@ size_t cake__page_pool_collect(cake__page_pool_t *pool, size_t budget)
         hold->count -= given - budget;
     }
     while (budget > 0 && pool->dropped != NULL) {
-        const size_t cost = pool->dropped->count / ENTRIES_PER_FREE;
-        take_apart(pool, pop_page(&pool->dropped));
+        cake__page_t *page = CAKE_CONTAINER_OF(pop_block(&pool->dropped), cake__page_t, block);
+        const size_t cost = page->count / ENTRIES_PER_FREE;
+        take_apart(pool, page);
         budget -= (size_t)cake__min_u64(budget, cost + (SIZE_MAX - free_pages(pool, &pool->retired, SIZE_MAX)));
     }
     return budget;

@@ -4,8 +4,9 @@
  *      entry     u16 lengths and flags | value | name | u64 score, unless it is 0 | u64 expiry time, unless it is 0
  *
  * The slots are the offsets of the entries, in sorted order. Removing an entry removes only its slot, and the space is
- * reclaimed when the page is copied. A long name or value is a pointer to a *blob*. In a branch, the value of an entry
- * is a link to a child, and the key is at most the least key of that child. The first key of a branch is ignored. */
+ * reclaimed when the page is copied. A long name or value is a pointer to a *blob*. If the pool *packs* values, a value
+ * of medium length stays in the page instead, after a u16 with its length. In a branch, the value of an entry is a link
+ * to a child, and the key is at most the least key of that child. The first key of a branch is ignored. */
 #ifndef CAKE_TYPES_PAGE_H
 #define CAKE_TYPES_PAGE_H
 
@@ -13,11 +14,12 @@
 
 #include "base/base.h"
 
-#define CAKE__PAGE_BYTES     4096u
-#define CAKE__BLOB_LENGTH    127u /* A name or value of at least this length is stored in a blob. */
-#define CAKE__SNAPSHOT_PARTS 64u
-#define CAKE__NO_PART        CAKE__SNAPSHOT_PARTS
-#define CAKE__PACKED_BYTES   (2 + 2 * CAKE__BLOB_LENGTH + 2 * sizeof(uint64_t))
+#define CAKE__PAGE_BYTES       4096u /* A page grows to this size, or further if its entries are long. */
+#define CAKE__BLOB_LENGTH      127u /* A name or value of at least this length is stored in a blob, unless it is packed. */
+#define CAKE__PACKED_VALUE_MAX 2048u
+#define CAKE__SNAPSHOT_PARTS   64u
+#define CAKE__NO_PART          CAKE__SNAPSHOT_PARTS
+#define CAKE__PACKED_BYTES     (2 * sizeof(uint16_t) + CAKE__PACKED_VALUE_MAX + CAKE__BLOB_LENGTH + 2 * sizeof(uint64_t))
 
 /* Entries sort by score, and then by name. */
 typedef struct cake__scored {
@@ -27,10 +29,15 @@ typedef struct cake__scored {
     uint64_t expires_ms;
 } cake__scored_t;
 
-typedef struct cake__page {
-    struct cake__page *next; /* This member links a page or a blob into one of the lists of the pool. */
+/* Each page and each blob starts with this struct. */
+typedef struct cake__pooled {
+    struct cake__pooled *next; /* This member links the block into one of the lists of the pool. */
     uint32_t epoch;
-    uint16_t size;
+    uint32_t size; /* This is the size of a whole page, or the length of the bytes that follow in a blob. */
+} cake__pooled_t;
+
+typedef struct cake__page {
+    cake__pooled_t block;
     uint16_t heap; /* The entries begin at this offset. */
     uint16_t used; /* A copy of the page needs this many bytes. */
     uint16_t count;
@@ -52,20 +59,21 @@ typedef struct cake__packed {
 /* A snapshot is saved in *parts*, from the highest number to 0, and stops using the memory of each part that it has
  * saved. To take a snapshot, the owner of a pool increments the pool's epoch and sets unsaved_parts. */
 typedef struct cake__page_hold {
-    atomic_uint unsaved_parts;                 /* The thread that saves the snapshot lowers this number. */
-    cake__page_t *pages[CAKE__SNAPSHOT_PARTS]; /* These pages and blobs are retired, but the snapshot uses them. */
-    uint64_t bytes[CAKE__SNAPSHOT_PARTS];      /* The snapshot has held back this much memory. */
+    atomic_uint unsaved_parts;                   /* The thread that saves the snapshot lowers this number. */
+    cake__pooled_t *pages[CAKE__SNAPSHOT_PARTS]; /* These pages and blobs are retired, but the snapshot uses them. */
+    uint64_t bytes[CAKE__SNAPSHOT_PARTS];        /* The snapshot has held back this much memory. */
     size_t count;
 } cake__page_hold_t;
 
 typedef struct cake__page_pool {
     const cake_alloc_t *alloc;
     uint16_t page_min; /* A short-lived order saves copies if its pages start at this size. */
+    bool packs_values; /* New values of up to CAKE__PACKED_VALUE_MAX bytes are stored in their pages. */
     uint32_t epoch;
     cake__page_hold_t *hold; /* This is NULL if the pool never has a snapshot. */
     unsigned part;           /* The order that is being changed belongs to this part, or to CAKE__NO_PART. */
-    cake__page_t *retired;   /* No order uses these pages and blobs. */
-    cake__page_t *dropped;   /* These pages still own their children and blobs. */
+    cake__pooled_t *retired; /* No order uses these pages and blobs. */
+    cake__pooled_t *dropped; /* These pages still own their children and blobs. */
 } cake__page_pool_t;
 
 static inline bool cake__page_hold_covers(const cake__page_hold_t *hold, unsigned part)
@@ -90,14 +98,17 @@ size_t cake__page_pool_collect(cake__page_pool_t *pool, size_t budget);
 
 /* The remaining functions are for order.c. */
 
-/* Returns an empty page with room for about this many bytes, or NULL. */
-cake__page_t *cake__page_new(cake__page_pool_t *pool, unsigned level, size_t bytes);
-/* Returns a new page with a range of the entries and room for more bytes, or NULL. The pages share their blobs. */
+/* Returns an empty page with room for `count` entries that have this many bytes together, or NULL. */
+cake__page_t *cake__page_new(cake__page_pool_t *pool, unsigned level, size_t bytes, size_t count);
+/* Returns a new page with a range of the entries, or NULL. The pages share their blobs. Unless `room` is 0, a further
+ * entry of that length fits. */
 cake__page_t *cake__page_copy(cake__page_pool_t *pool, const cake__page_t *page, size_t from, size_t to, size_t room);
 /* Returns a copy of the page that has its own children and blobs, or NULL. */
 cake__page_t *cake__page_clone(cake__page_pool_t *pool, const cake__page_t *page);
 /* Frees the page at the next collection, without its children and blobs. */
 void cake__page_retire(cake__page_pool_t *pool, cake__page_t *page);
+/* Frees the page, its children and its blobs in the next collections. */
+void cake__page_drop(cake__page_pool_t *pool, cake__page_t *page);
 
 /* Returns false if there is no memory for a blob. */
 bool cake__entry_pack(cake__page_pool_t *pool, const cake__scored_t *entry, cake__packed_t *out);
@@ -121,14 +132,31 @@ static inline void cake__page_set_link(cake__page_t *branch, size_t slot, cake__
     memcpy((uint8_t *)branch + branch->slots[slot] + sizeof(uint16_t), &link, sizeof link);
 }
 
+/* Returns the size of all entries, without their slots. */
+static inline size_t cake__page_entry_bytes(const cake__page_t *page)
+{
+    return page->used - offsetof(cake__page_t, slots) - page->count * sizeof(uint16_t);
+}
+
 static inline bool cake__page_has_room(const cake__page_t *page, const cake__packed_t *entry)
 {
     return offsetof(cake__page_t, slots) + (page->count + 1u) * sizeof(uint16_t) + entry->len <= page->heap;
 }
 
+/* A search descends from the root, and remembers what the nearest smaller and greater keys so far have shown. */
+typedef struct cake__search {
+    uint64_t score;
+    cake_slice_t name;
+    /* All keys between those two have at least the smaller number of bytes in common with the name. */
+    size_t low_common, high_common;
+    bool has_low, has_high;
+} cake__search_t;
+
 /* Finds the slot of a key in a leaf, or of its child in a branch. Returns whether the entry there has that key. */
-bool cake__page_search(const cake__page_t *page, uint64_t score, cake_slice_t name, size_t *slot);
-/* Returns the slot at which the page splits into two parts of about the same size. */
+bool cake__page_search(const cake__page_t *page, cake__search_t *search, size_t *slot);
+/* Returns whether a copy of the page would be too full for this further entry. */
+bool cake__page_needs_split(const cake__page_t *page, const cake__packed_t *entry);
+/* Returns the slot at which the page splits into two parts of about the same size. Neither part is empty. */
 size_t cake__page_middle(const cake__page_t *page);
 /* The page must have room. Returns the stored entry. */
 const uint8_t *cake__page_insert(cake__page_t *page, size_t slot, const cake__packed_t *entry);

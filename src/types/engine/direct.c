@@ -2,6 +2,7 @@
 
 #include "storage/storage.h"
 #include "store/value_limit.h"
+#include "types/dataset/expiry_index.h"
 #include "types/engine/engine.h"
 
 #define PATCH_MIN 128u /* A revised string is compared in pieces of this size. */
@@ -121,12 +122,13 @@ static size_t expire_key(cake__txn_t *txn, cake_slice_t key, const cake__object_
 /* Finds the first key of an order that is due and that the guard releases. *rank skips the other keys. */
 static bool find_due(cake__txn_t *txn, const cake__order_t *order, size_t *rank, cake_slice_t *key)
 {
+    const cake__database_t *database = txn->direct->dataset->dbs[txn->direct->db];
     for (; *rank < SKIPPED_MAX; ++*rank) {
         const cake__scored_t due = cake__order_at(order, *rank);
         if (!cake__has_expired(due.score, txn->now_ms))
             return false;
-        *key = due.name;
-        if (cake__direct_may_drop(txn->direct, txn->direct->db, due.name))
+        *key = cake__object_key(cake__expiry_index_object(database, order, &due));
+        if (cake__direct_may_drop(txn->direct, txn->direct->db, *key))
             return true;
     }
     return false;
@@ -353,10 +355,9 @@ bool cake__direct_get(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key,
 
 /* As in Redis, adding an existing member to a set changes nothing, but writing a field always counts as a change.
  * A field that already exceeds the limit on values can still get a new TTL. */
-void cake__direct_put(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake_slice_t name, cake_slice_t value,
-                      uint64_t expires_ms)
+static void put_into(cake__txn_t *txn, const cake__object_t *collection, cake__key_kind_t kind, cake_slice_t key,
+                     cake_slice_t name, cake_slice_t value, uint64_t expires_ms)
 {
-    const cake__object_t *collection = find_collection(txn, kind, key);
     const bool is_set = kind == CAKE__KEY_SET || kind == CAKE__KEY_SORTED;
     cake__scored_t member;
     if (is_set && find_member(collection, name, &member) && cake__slice_equal(member.value, value))
@@ -368,6 +369,12 @@ void cake__direct_put(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key,
                                               .expires_ms = kind == CAKE__KEY_HASH ? expires_ms : 0, .kind = kind});
     if (collection == NULL)
         note_use(txn, key, find_stored(txn, key));
+}
+
+void cake__direct_put(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake_slice_t name, cake_slice_t value,
+                      uint64_t expires_ms)
+{
+    put_into(txn, find_collection(txn, kind, key), kind, key, name, value, expires_ms);
 }
 
 /* Opening a collection only notes its key, because the first put creates the collection. */
@@ -387,6 +394,20 @@ static bool get_member(cake__parts_t *parts, cake_slice_t name, cake__element_t 
 static void put_member(cake__parts_t *parts, cake_slice_t name, cake_slice_t value, uint64_t expires_ms)
 {
     cake__direct_put(parts->txn, parts->kind, parts->key, name, value, expires_ms);
+}
+
+static size_t count_members(const cake__object_t *collection)
+{
+    return collection == NULL ? 0 : cake__object_members(collection).count;
+}
+
+/* The number of members shows whether the member is new, which saves a search. */
+static bool add_member(cake__parts_t *parts, cake_slice_t name, cake_slice_t value)
+{
+    const cake__object_t *collection = find_collection(parts->txn, parts->kind, parts->key);
+    const size_t count = count_members(collection);
+    put_into(parts->txn, collection, parts->kind, parts->key, name, value, 0);
+    return count_members(find_stored(parts->txn, parts->key)) > count;
 }
 
 static void remove_member(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake_slice_t name)
@@ -505,6 +526,7 @@ const cake__engine_t cake__direct_engine = {
     .elements_open = open_members,
     .elements_get = get_member,
     .elements_put = put_member,
+    .elements_add = add_member,
     .element_delete = remove_member,
     .elements_order = cake__direct_order,
     .elements_walk = cake__direct_walk_members,

@@ -16,8 +16,9 @@ static inline cake_slice_t cake__element_suffix(const cake__parts_t *parts, cake
 bool cake__elements_find(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake__parts_t *out);
 bool cake__elements_open(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake__parts_t *out);
 bool cake__elements_get(cake__parts_t *parts, cake_slice_t name, cake__element_t *out);
-bool cake__elements_have(cake__parts_t *parts, cake_slice_t name);
 void cake__elements_put(cake__parts_t *parts, cake_slice_t name, cake_slice_t value, uint64_t expires_ms);
+/* Puts an element without a TTL. Returns whether the element is new. */
+bool cake__elements_add(cake__parts_t *parts, cake_slice_t name, cake_slice_t value);
 void cake__elements_put_score(cake__parts_t *parts, cake_slice_t member, double score, uint64_t expires_ms);
 
 /* Reads the element that has this record key, including its increments. Returns false if it does not exist. */

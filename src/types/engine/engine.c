@@ -78,6 +78,11 @@ void cake__elements_put(cake__parts_t *parts, cake_slice_t name, cake_slice_t va
     parts->txn->engine->elements_put(parts, name, value, expires_ms);
 }
 
+bool cake__elements_add(cake__parts_t *parts, cake_slice_t name, cake_slice_t value)
+{
+    return parts->txn->engine->elements_add(parts, name, value);
+}
+
 void cake__element_delete(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake_slice_t name)
 {
     txn->engine->element_delete(txn, kind, key, name);
@@ -100,15 +105,6 @@ void cake__elements_stream(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t
                            size_t most, cake__element_fn fn, void *arg)
 {
     txn->engine->elements_walk(txn, kind, key, cursor, (cake__range_t){.most = most, .is_streamed = true}, fn, arg);
-}
-
-bool cake__elements_have(cake__parts_t *parts, cake_slice_t name)
-{
-    cake__element_t element;
-    const size_t held = parts->txn->read_count;
-    const bool exists = cake__elements_get(parts, name, &element);
-    cake__txn_release_to(parts->txn, held);
-    return exists;
 }
 
 void cake__elements_put_score(cake__parts_t *parts, cake_slice_t member, double score, uint64_t expires_ms)
@@ -182,6 +178,16 @@ static void scan_documents(cake__txn_t *txn, const cake__range_t *range, cake__f
     cake__txn_scan(txn, range, NULL, fn, arg);
 }
 
+static bool add_element(cake__parts_t *parts, cake_slice_t name, cake_slice_t value)
+{
+    cake__element_t element;
+    const size_t held = parts->txn->read_count;
+    const bool exists = cake__merging_elements_get(parts, name, &element);
+    cake__txn_release_to(parts->txn, held);
+    cake__merging_elements_put(parts, name, value, 0);
+    return !exists;
+}
+
 const cake__engine_t cake__merging_engine = {
     .key_kind = cake__merging_key_kind,
     .key_fits = cake__merging_key_fits,
@@ -197,6 +203,7 @@ const cake__engine_t cake__merging_engine = {
     .elements_open = cake__parts_open,
     .elements_get = cake__merging_elements_get,
     .elements_put = cake__merging_elements_put,
+    .elements_add = add_element,
     .element_delete = cake__merging_element_delete,
     .elements_order = cake__merging_elements_order,
     .elements_walk = cake__merging_elements_walk,

@@ -29,6 +29,7 @@ typedef struct cake__engine {
     bool (*elements_open)(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake__parts_t *out);
     bool (*elements_get)(cake__parts_t *parts, cake_slice_t name, cake__element_t *out);
     void (*elements_put)(cake__parts_t *parts, cake_slice_t name, cake_slice_t value, uint64_t expires_ms);
+    bool (*elements_add)(cake__parts_t *parts, cake_slice_t name, cake_slice_t value);
     void (*element_delete)(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake_slice_t name);
     const cake__order_t *(*elements_order)(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key);
     void (*elements_walk)(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake__cursor_t *cursor,

@@ -26,10 +26,8 @@ static int64_t set_fields(cake__resp_call_t *call)
     cake__notify_new(call, call->argv[1]);
     if (!cake__elements_open(call->txn, CAKE__KEY_HASH, call->argv[1], &hash))
         return 0;
-    for (size_t i = 2; i < call->argc; i += 2) {
-        added += !cake__elements_have(&hash, call->argv[i]);
-        cake__elements_put(&hash, call->argv[i], call->argv[i + 1], 0);
-    }
+    for (size_t i = 2; i < call->argc; i += 2)
+        added += cake__elements_add(&hash, call->argv[i], call->argv[i + 1]);
     cake__notify_change(call, CAKE__KEY_HASH, "hset", call->argv[1]);
     return added;
 }

@@ -9,10 +9,8 @@ static int64_t add_members(cake__resp_call_t *call, cake_slice_t key, size_t fir
     cake__notify_new(call, key);
     if (!cake__elements_open(call->txn, CAKE__KEY_SET, key, &set))
         return 0;
-    for (size_t i = first; i < call->argc; i++) {
-        added += !cake__elements_have(&set, call->argv[i]);
-        cake__elements_put(&set, call->argv[i], cake__slice(NULL, 0), 0);
-    }
+    for (size_t i = first; i < call->argc; i++)
+        added += cake__elements_add(&set, call->argv[i], cake__slice(NULL, 0));
     if (added > 0)
         cake__notify_change(call, CAKE__KEY_SET, "sadd", key);
     return added;

@@ -3,6 +3,7 @@
  * As in Redis, LRU and LFU eviction are approximate: the least used key of a random sample is evicted. */
 #include "resp/modes/consistent/leader/for_server.h"
 #include "resp/modes/consistent/leader/runner.h"
+#include "types/dataset/expiry_index.h"
 
 #define OPERATIONS_PER_KEY 4u  /* A unit ends early if its keys take more operations than this on average. */
 #define EXPIRED_PER_TURN   16u /* Each database deletes this many keys or fields before the next one does. */
@@ -98,8 +99,9 @@ static victim_t draw_candidate(const cake__dataset_t *dataset, uint64_t policy, 
         position -= count_in(dataset->dbs[db], policy);
     if (!is_volatile(policy))
         return (victim_t){cake__key_table_pick(&dataset->dbs[db]->objects, cake__mix64(random)), db};
-    const cake__scored_t entry = cake__order_at(&dataset->dbs[db]->by_expiry, policy == VOLATILE_TTL ? 0 : position);
-    return (victim_t){cake__dataset_find(dataset, db, entry.name), db};
+    const cake__order_t *order = &dataset->dbs[db]->by_expiry;
+    const cake__scored_t entry = cake__order_at(order, policy == VOLATILE_TTL ? 0 : position);
+    return (victim_t){cake__expiry_index_object(dataset->dbs[db], order, &entry), db};
 }
 
 /* The key with the highest rating is evicted. */
