@@ -218,11 +218,19 @@ uint64_t cake__group_client_sequence(const cake_group_t *group, cake__group_requ
 
 /* ---- Abandoned calls --------------------------------------------------------------------------------------------- */
 
-/* A change of the leader takes one election, so a second election means that this node cannot reach a majority. */
+/* A change of the leader takes one election, so a second election means that this node cannot reach a majority. While
+ * a member is only late, the other voters may still be waiting for that member. */
 static bool is_cut_off(const cake_group_t *group)
 {
     const cake__group_replica_t *replica = cake__group_active(group);
-    return replica != NULL && replica->raft.leader == 0 && replica->election_count > 1;
+    if (replica == NULL || replica->raft.leader != 0 || replica->election_count <= 1)
+        return false;
+    for (unsigned i = 0; i < replica->raft.config.count; i++) {
+        const cake__group_peer_t *peer = cake__replica_peer(replica, replica->raft.config.members[i].id);
+        if (peer != NULL && peer->is_up && peer->lateness.is_late)
+            return false;
+    }
+    return true;
 }
 
 /* The first `skipped` calls are not examined. */
@@ -568,7 +576,7 @@ static void route_request(cake_group_t *group, cake__group_request_kind_t kind, 
         return;
     }
     cake__group_peer_t *leader = cake__group_peer_find(group->groups, client->leader);
-    const bool is_direct = leader != NULL && leader->is_up;
+    const bool is_direct = cake__group_peer_is_prompt(leader);
     if (client->leader != 0)
         send_request(group, kind, is_direct ? leader : cake__group_peer_find(group->groups, client->relay),
                      client->leader_term);

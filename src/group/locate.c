@@ -150,7 +150,7 @@ static void note_leader(cake_group_t *group, uint16_t sender, const cake__group_
 {
     cake__group_client_t *client = &group->client;
     const cake__group_peer_t *leader = cake__group_peer_find(group->groups, status->leader);
-    const bool is_usable = status->leader == sender || (status->leader != 0 && (leader == NULL || !leader->is_up));
+    const bool is_usable = status->leader == sender || (status->leader != 0 && !cake__group_peer_is_prompt(leader));
     if (is_usable && (client->leader == 0 || status->term >= client->leader_term)) {
         client->leader = status->leader;
         client->relay = sender;

@@ -1,7 +1,6 @@
 /* peers.c detects failures once for each pair of nodes, so that idle groups need no messages. */
 #include "group/placement/placement.h"
 
-#define TICK_MS     200u
 #define SILENCE_NS  (1200 * CAKE_NS_PER_MS) /* A peer is down after this much silence. */
 #define PATIENCE_MS 10000u                  /* While the nodes are patient, a peer is down after this much silence. */
 #define HUGE_COPIES 4u                      /* A huge value has this many times the size of a large copy. */
@@ -89,6 +88,12 @@ void cake__group_peer_update(cake__group_peer_t *peer)
     update_peer(peer, false);
 }
 
+void cake__group_peer_hear(cake__group_peer_t *peer)
+{
+    cake__lateness_on_silence(peer, peer->groups->now_ns - peer->heard_ns);
+    peer->heard_ns = peer->groups->now_ns;
+}
+
 void cake__groups_expect_copies(cake_groups_t *groups, size_t bytes)
 {
     cake__group_peers_t *peers = groups->peers;
@@ -153,7 +158,7 @@ cake__group_peer_t *cake__group_on_heartbeat(cake_groups_t *groups, uint64_t inb
     if (peer->position.storage == heartbeat.own.storage)
         heartbeat.own.row = cake__max_u64(heartbeat.own.row, peer->position.row);
     peer->inbound = inbound;
-    peer->heard_ns = groups->now_ns;
+    cake__group_peer_hear(peer);
     peer->flags = heartbeat.flags;
     peer->position = heartbeat.own;
     peer->led.theirs = heartbeat.followed_hash;
@@ -265,7 +270,8 @@ static void on_tick(void *arg)
 {
     cake_groups_t *groups = arg;
     groups->now_ns = cake__now_ns(groups->env);
-    cake__timer_arm_ms(groups->env, &groups->peers->tick, TICK_MS);
+    cake__timer_arm_ms(groups->env, &groups->peers->tick, CAKE__HEARTBEAT_MS);
+    cake__lateness_tick(groups);
     cake__clocks_refresh(groups);
     cake__cluster_time_correct(groups);
     cake__room_advance(groups, 0);
@@ -301,6 +307,7 @@ int cake__group_peers_start(cake_groups_t *groups)
     cake__group_peers_t *peers = groups->peers;
     peers->limits = cake__group_limits(1);
     peers->tick = CAKE_TIMER_INIT(on_tick, groups);
+    cake__lateness_start(groups);
     cake__timer_arm_ms(groups->env, &peers->tick, 0);
     int err = cake_node_watch(groups->node, on_membership, groups, &peers->watch);
     if (err == 0)
@@ -311,6 +318,7 @@ int cake__group_peers_start(cake_groups_t *groups)
 void cake__group_peers_stop(cake_groups_t *groups)
 {
     groups->env->ops->timer_cancel(groups->env, &groups->peers->tick);
+    cake__lateness_stop(groups);
     cake_watch_stop(groups->peers->watch);
     CAKE__GROUP_PEERS_FOR_EACH(peer, groups)
     {

@@ -7,6 +7,7 @@
 
 #include "group/placement/clocks.h"
 #include "group/placement/cluster_time.h"
+#include "group/placement/lateness.h"
 
 /* Two nodes compare hashes of the same set of replicas: those that one of the nodes leads on the other. */
 typedef struct cake__group_comparison {
@@ -29,6 +30,7 @@ struct cake__group_peer {
     cake__wal_position_t position;
     cake__buf_t kinds; /* Each name ends with a zero byte. */
     cake__peer_clock_t clock;
+    cake__peer_lateness_t lateness;
     uint64_t room_bytes; /* The peer's disk has this much room (disk_reserve.h). The disk is full if the number is 0. */
     char disk_path[CAKE__SPACE_PATH_BYTES];
     cake__group_comparison_t led;
@@ -50,6 +52,7 @@ typedef struct cake__group_peers {
     cake__group_peer_t *self;
     cake__group_clocks_t clocks;
     cake__cluster_time_t time;
+    cake__lateness_check_t lateness;
     cake_timer_t tick;
     uint64_t copying_ns; /* This node sends the flag CAKE__GROUP_COPYING until this time. */
     uint64_t patient_ns; /* Until this time, this node or a peer has that flag. */
@@ -77,6 +80,12 @@ static inline cake__group_peer_t *cake__group_peer_find(const cake_groups_t *gro
     return cake__map_get_u64(&groups->peers->by_id, node_id);
 }
 
+/* Returns whether the peer is up and not late (lateness.h). peer may be NULL. */
+static inline bool cake__group_peer_is_prompt(const cake__group_peer_t *peer)
+{
+    return peer != NULL && peer->is_up && !peer->lateness.is_late;
+}
+
 static inline bool cake__groups_are_patient(const cake_groups_t *groups)
 {
     return groups->peers->patient_ns > groups->now_ns;
@@ -95,6 +104,8 @@ static inline bool cake__group_peer_has_kind(const cake__group_peer_t *peer, con
 
 /* Recomputes whether the peer is up, and informs the groups of a change. */
 void cake__group_peer_update(cake__group_peer_t *peer);
+/* Notes that bytes have arrived from the peer. */
+void cake__group_peer_hear(cake__group_peer_t *peer);
 void cake__group_peer_encode_heartbeat(const cake__group_peer_t *peer, cake__buf_t *out);
 /* Returns the sender, or NULL if the records that follow the heartbeat must be ignored. */
 cake__group_peer_t *cake__group_on_heartbeat(cake_groups_t *groups, uint64_t inbound, cake_slice_t body);

@@ -312,7 +312,7 @@ void cake__replica_reconnect(cake__group_replica_t *replica, const cake__group_p
 
 /* ---- Timeouts ---------------------------------------------------------------------------------------------------- */
 
-/* All followers notice a failure at the same moment, so the first timeouts are staggered by rank. Later timeouts are
+/* Followers notice a failure at about the same time, so the first timeouts are staggered by rank. Later timeouts are
  * random (Raft paper, section 5.2). An unfit replica campaigns last, in case no other member has the latest entries. */
 static uint64_t election_timeout_ms(const cake__group_replica_t *replica)
 {
@@ -447,7 +447,7 @@ void cake__replica_advance(cake__group_replica_t *replica)
     cake__raft_t *raft = &replica->raft;
     cake__group_peer_t *leader = cake__replica_peer(replica, raft->leader);
     const bool is_active = cake__replica_is_active(replica);
-    if (!is_active || (raft->leader != 0 && (leader == NULL || !leader->is_up)) ||
+    if (!is_active || (raft->leader != 0 && !cake__group_peer_is_prompt(leader)) ||
         cake__downgrade_excludes(replica->group, leader, true))
         (void)cake__raft_step(raft, (cake__raft_event_t){.kind = CAKE__RAFT_LEADER_LOST});
     const cake__raft_set_t reachable = cake__replica_leads(replica) ? cake__replica_reachable(replica) : 0;

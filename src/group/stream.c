@@ -373,7 +373,7 @@ static void on_data(void *arg, cake_slice_t data)
     cake__group_peer_t *peer = inbound->peer;
     inbound->groups->now_ns = cake__now_ns(inbound->groups->env);
     if (peer != NULL && peer->heard_ns != 0 && peer->inbound == inbound->number)
-        peer->heard_ns = inbound->groups->now_ns; /* On a slow link, one record can delay many heartbeats. */
+        cake__group_peer_hear(peer); /* On a slow link, one record can delay many heartbeats. */
     cake__put_bytes(&inbound->bytes, data.data, data.len);
     cake_rpc_consume(inbound->call, data.len);
     const int err = inbound->bytes.err != 0 ? inbound->bytes.err : consume_records(inbound);

@@ -103,7 +103,7 @@ static bool awaits_further_voters(cake_group_t *group, unsigned placed)
         const bool is_announced = peer != NULL && peer->is_announced;
         if (is_announced && !cake__group_peer_has_kind(peer, group->kind))
             continue;
-        awaits |= group->groups->now_ns < group->voters_ns || (is_announced && !peer->is_up);
+        awaits |= group->groups->now_ns < group->voters_ns || (is_announced && !cake__group_peer_is_prompt(peer));
     }
     return awaits;
 }

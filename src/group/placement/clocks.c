@@ -127,8 +127,10 @@ void cake__clocks_on_heartbeat(cake__group_peer_t *peer, const cake__group_heart
         return;
     const uint64_t echoed_ns = groups->now_ns - heartbeat->echo_ns;
     const uint64_t held_ns = heartbeat->held_ns == 0 ? 0 : cake__min_u64(heartbeat->held_ns - 1, echoed_ns);
-    if (heartbeat->held_ns != 0)
+    if (heartbeat->held_ns != 0) {
         note_trip(clock, echoed_ns - held_ns);
+        cake__lateness_on_trip(peer, heartbeat->echo_ns, echoed_ns - held_ns);
+    }
     note_epoch(peer, bound_epoch(heartbeat->wall_ms, heartbeat->echo_ns + held_ns, groups->now_ns));
     clock->is_timekeeper = clock->has_new_time = heartbeat->cluster_ms != 0;
     clock->cluster_epoch = bound_epoch(heartbeat->cluster_ms, heartbeat->echo_ns + held_ns, groups->now_ns);

@@ -34,11 +34,12 @@ static void review_soon(cake__group_replica_t *replica)
     review_after(replica, replica->group->groups->now_ns, CAKE__GROUP_RETRY_MS);
 }
 
-/* Returns whether the peer has been up, or down, for the whole delay. If not, a review is scheduled. */
+/* Returns whether the peer has been prompt, or down, for the whole delay. If not, a review is scheduled. */
 static bool has_stayed(cake__group_replica_t *replica, const cake__group_peer_t *peer, uint64_t delay_ms)
 {
     const cake_groups_t *groups = replica->group->groups;
-    const uint64_t since_ns = peer == NULL ? groups->start_ns : peer->changed_ns;
+    const uint64_t since_ns =
+        peer == NULL ? groups->start_ns : cake__max_u64(peer->changed_ns, peer->lateness.ended_ns);
     if (since_ns + delay_ms * CAKE_NS_PER_MS <= groups->now_ns)
         return true;
     review_after(replica, since_ns, delay_ms);
@@ -82,7 +83,8 @@ cake__raft_set_t cake__replica_eligible(const cake__group_replica_t *replica)
     cake__raft_set_t eligible = 0;
     for (unsigned i = 0; i < replica->raft.config.count; i++) {
         const cake__raft_id_t member = replica->raft.config.members[i].id;
-        if (!(voters & cake__raft_bit(i)) || (cake__replica_peer(replica, member)->flags & CAKE__GROUP_UNFIT))
+        const cake__group_peer_t *peer = cake__replica_peer(replica, member);
+        if (!(voters & cake__raft_bit(i)) || (peer->flags & CAKE__GROUP_UNFIT) || peer->lateness.is_late)
             continue;
         if (member == replica->raft.self ? cake__replica_is_fit(replica)
                                          : !has_reported(replica, member, CAKE__GROUP_IS_UNFIT))
@@ -140,7 +142,8 @@ static unsigned cost_of(const cake__group_peer_t *peer, const cake__raft_config_
 
 bool cake__group_peer_can_host(const cake__group_peer_t *peer, const cake_group_t *group)
 {
-    return peer->is_up && !(peer->flags & CAKE__GROUP_UNFIT) && cake__group_peer_has_kind(peer, group->kind) &&
+    return cake__group_peer_is_prompt(peer) && !(peer->flags & CAKE__GROUP_UNFIT) &&
+           cake__group_peer_has_kind(peer, group->kind) &&
            !cake__is_departing(group->groups->options.registers, peer->node_id) &&
            !cake__downgrade_excludes(group, peer, false);
 }
