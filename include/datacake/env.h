@@ -220,8 +220,17 @@ typedef struct cake_env_ops {
     int (*listen_unix)(cake_env_t *env, const char *path, unsigned mode, cake_listener_t *sibling,
                        cake_accept_fn accept, void *arg, cake_listener_t **out);
 
-    /* Version 9: returns the number of cores that the process may use. Any thread may call it. */
+    /* Version 9: returns the number of cores that the process may use, which includes a limit by a CPU quota. Any
+     * thread may call it. */
     unsigned (*usable_cores)(cake_env_t *env);
+
+    /* Version 10: works like listener_offload for one or more listeners, which share the threads. A new stream stays on
+     * the loop if fewer than `loop_streams` of their streams are open there. This member is NULL in an environment
+     * without I/O threads. */
+    int (*listeners_offload)(cake_listener_t *const *listeners, size_t listener_count, unsigned thread_count,
+                             unsigned loop_streams);
+    /* Returns the CPU time that the loop's thread has used. Any thread may call it. This member may be NULL. */
+    uint64_t (*loop_cpu_ns)(cake_env_t *env);
 } cake_env_ops_t;
 
 /* Implementations begin with this. */

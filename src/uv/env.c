@@ -10,6 +10,7 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "uv/for_server.h"
 #include "uv/stream.h"
 
 typedef struct {
@@ -264,13 +265,28 @@ static void close_env(cake_env_t *base)
     free_env(env);
 }
 
+unsigned cake__usable_cores(void)
+{
+    const uint64_t cores = uv_available_parallelism(), quota = cake__cgroup_cores("");
+    return (unsigned)(quota == 0 ? cores : cake__min_u64(cores, quota));
+}
+
 static unsigned usable_cores(cake_env_t *env)
 {
-    return uv_available_parallelism();
+    return cake__usable_cores();
+}
+
+static uint64_t loop_cpu_ns(cake_env_t *env)
+{
+    clockid_t clock;
+    struct timespec used;
+    if (pthread_getcpuclockid(cake__uvenv(env)->thread, &clock) != 0 || clock_gettime(clock, &used) != 0)
+        return 0;
+    return (uint64_t)used.tv_sec * 1000 * CAKE_NS_PER_MS + (uint64_t)used.tv_nsec;
 }
 
 static const cake_env_ops_t uv_ops = {
-    .version = 9,
+    .version = 10,
     .now_ns = now_ns,
     .wall_ms = wall_ms,
     .random = fill_random,
@@ -316,6 +332,8 @@ static const cake_env_ops_t uv_ops = {
     .listener_offload = cake__uv_listener_offload,
     .listen_unix = cake__uv_listen_unix,
     .usable_cores = usable_cores,
+    .listeners_offload = cake__uv_listeners_offload,
+    .loop_cpu_ns = loop_cpu_ns,
 };
 
 int cake_uv_env_new(const cake_uv_options_t *given, cake_env_t **out)

@@ -7,6 +7,7 @@
  *   stream.c listeners, connects, streams. A stream with TLS has its bytes go through secure.c.
  *   offload.c  streams whose sockets belong to I/O threads
  *   socket_file.c  the file of a Unix socket
+ *   cgroup.c   the limits of a container
  *
  * One turn of the loop: due timers, callbacks of libuv (posts and sockets among them), then end_turn before it sleeps:
  *
@@ -138,6 +139,8 @@ int cake__uv_listen_unix(cake_env_t *env, const char *path, unsigned mode, cake_
                          cake_accept_fn accept, void *arg, cake_listener_t **out);
 void cake__uv_listener_addr(cake_listener_t *listener, cake_addr_t *out);
 int cake__uv_listener_offload(cake_listener_t *listener, unsigned count);
+int cake__uv_listeners_offload(cake_listener_t *const *listeners, size_t listener_count, unsigned thread_count,
+                               unsigned loop_streams);
 void cake__uv_listener_close(cake_listener_t *listener, cake_event_fn closed, void *arg);
 int cake__uv_connect(cake_env_t *env, const cake_addr_t *addr, const cake_stream_handlers_t *handlers, void *arg,
                      cake_stream_t **out);

@@ -36,7 +36,8 @@ typedef struct {
 
 struct cake__io_threads {
     cake__uvenv_t *env;
-    size_t refs; /* Each listener and each stream holds a reference. */
+    size_t refs;          /* Each listener and each stream holds a reference. */
+    unsigned loop_places; /* This many further streams may stay on the loop. */
     unsigned count;
     io_thread_t threads[];
 };
@@ -289,8 +290,27 @@ static io_thread_t *least_loaded_thread(cake__io_threads_t *pool)
     return least;
 }
 
+static cake_stream_t *adopt_on_loop(cake__io_threads_t *pool, int socket)
+{
+    cake_stream_t *stream = cake__uv_adopt(pool->env, socket);
+    if (stream != NULL) {
+        stream->io_threads = cake__io_threads_retain(pool);
+        pool->loop_places--;
+    }
+    return stream;
+}
+
+void cake__io_threads_end_loop_stream(cake__io_threads_t *pool)
+{
+    if (pool != NULL)
+        pool->loop_places++;
+    cake__io_threads_release(pool);
+}
+
 cake_stream_t *cake__offload_adopt(cake__io_threads_t *pool, int socket)
 {
+    if (pool->loop_places > 0)
+        return adopt_on_loop(pool, socket);
     offloaded_t *self = cake__calloc(&pool->env->base.alloc, 1, sizeof *self);
     if (self == NULL) {
         close(socket);
@@ -378,7 +398,7 @@ const char *cake__offload_reason(cake_stream_t *proxy)
 
 /* ---- the threads ---- */
 
-int cake__io_threads_open(cake__uvenv_t *env, unsigned count, cake__io_threads_t **out)
+int cake__io_threads_open(cake__uvenv_t *env, unsigned count, unsigned loop_streams, cake__io_threads_t **out)
 {
     const cake_uv_options_t options = {sizeof options, &env->base.alloc, &env->base.log, "datacake-io"};
     cake__io_threads_t *pool = cake__calloc(&env->base.alloc, 1, sizeof *pool + count * sizeof pool->threads[0]);
@@ -386,6 +406,7 @@ int cake__io_threads_open(cake__uvenv_t *env, unsigned count, cake__io_threads_t
         return CAKE_ENOMEM;
     pool->env = env;
     pool->refs = 1;
+    pool->loop_places = loop_streams;
     for (; pool->count < count; pool->count++) {
         io_thread_t *thread = &pool->threads[pool->count];
         cake_env_t *started;

@@ -295,6 +295,7 @@ static void on_stream_closed(uv_handle_t *handle)
     cake__uvenv_t *env = stream->env;
     void (*on_closed)(void *) = stream->handlers.on_closed;
     void *arg = stream->arg;
+    cake__io_threads_end_loop_stream(stream->io_threads);
     cake__secure_free(stream);
     cake__free(&env->base.alloc, stream);
     env->open_count--;
@@ -523,11 +524,24 @@ void cake__uv_listener_addr(cake_listener_t *listener, cake_addr_t *out)
     *out = listener->addr;
 }
 
+int cake__uv_listeners_offload(cake_listener_t *const *listeners, size_t listener_count, unsigned thread_count,
+                               unsigned loop_streams)
+{
+    cake__io_threads_t *pool = NULL;
+    CAKE_ASSERT(listener_count > 0);
+    cake__uv_check_on_loop(listeners[0]->env);
+    const int err = thread_count == 0 ? 0 : cake__io_threads_open(listeners[0]->env, thread_count, loop_streams, &pool);
+    for (size_t i = 0; i < listener_count; i++) {
+        CAKE_ASSERT(listeners[i]->io_threads == NULL);
+        listeners[i]->io_threads = cake__io_threads_retain(pool);
+    }
+    cake__io_threads_release(pool);
+    return err;
+}
+
 int cake__uv_listener_offload(cake_listener_t *listener, unsigned count)
 {
-    cake__uv_check_on_loop(listener->env);
-    CAKE_ASSERT(listener->io_threads == NULL);
-    return count == 0 ? 0 : cake__io_threads_open(listener->env, count, &listener->io_threads);
+    return cake__uv_listeners_offload(&listener, 1, count, 0);
 }
 
 typedef struct {

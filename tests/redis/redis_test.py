@@ -6,10 +6,11 @@ import re
 import resource
 import signal
 import ssl
+import subprocess
 import sys
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
-from processes import Tls, main, refused, run, wait_for
+from processes import Node, Tls, main, refused, run, wait_for
 from support.redis_client import Client
 
 
@@ -253,8 +254,7 @@ def check_io_threads(node, context):
     """The reader leaves 64 MB unread, so the node stops while an I/O thread is writing."""
     big = bytes(range(256)) * 4000
     clients = [Client(node, context) for _ in range(6)]
-    names = [path.read_text() for path in pathlib.Path(f"/proc/{node.process.pid}/task").glob("*/comm")]
-    assert names.count("datacake-io\n") == 2
+    assert len(list_io_threads(node)) == 2 and is_on_io_thread(node, clients[0])
     for number, client in enumerate(clients):
         for _ in range(500):
             client.send("INCR", f"counter:{number}")
@@ -279,6 +279,45 @@ def test_io_threads(cluster):
     refused(run("serve", "--node-id", "1", "--storage", "memory", "--redis", "127.0.0.1:0", "--redis-io-threads", "65"),
             2, "--redis-io-threads")
     check_io_threads(cluster.add("--storage", "memory", "--redis", "127.0.0.1:0", "--redis-io-threads", "2"), None)
+
+
+def start_on_machine(cluster, cores, quota, *flags):
+    library, source = cluster.dir / "fake_cores.so", pathlib.Path(__file__).with_name("fake_cores.c")
+    if not library.exists():
+        subprocess.run(["cc", "-shared", "-fPIC", "-o", library, source], check=True)
+    node = Node(cluster, len(cluster.nodes) + 1, "--storage", "memory", "--redis", "127.0.0.1:0", *flags)
+    node.environment |= {"LD_PRELOAD": str(library), "FAKE_CORES": str(cores), "FAKE_QUOTA": f"{quota} 100000",
+                         "ASAN_OPTIONS": node.environment.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"}
+    cluster.nodes.append(node)
+    return node.start()
+
+
+def list_io_threads(node):
+    tasks = pathlib.Path(f"/proc/{node.process.pid}/task")
+    return [path.parent for path in tasks.glob("*/comm") if path.read_text() == "datacake-io\n"]
+
+
+def is_on_io_thread(node, client):
+    def read_bytes():
+        return sum(int((thread / "io").read_text().split()[1]) for thread in list_io_threads(node))
+
+    before, message = read_bytes(), b"x" * 100_000
+    assert client("ECHO", message) == message
+    return read_bytes() - before >= len(message)
+
+
+def test_default_io_threads_follow_the_cores(cluster):
+    for cores, quota, threads in (3, "max", 0), (4, "max", 2), (64, "max", 8), (64, 50_000, 0), (64, 500_000, 3):
+        assert len(list_io_threads(start_on_machine(cluster, cores, quota))) == threads, (cores, quota)
+    assert not list_io_threads(start_on_machine(cluster, 64, "max", "--redis-io-threads", "0"))
+
+
+def test_default_io_threads_leave_four_clients_on_the_loop(cluster):
+    node = start_on_machine(cluster, 8, "max")
+    clients = [Client(node) for _ in range(6)]
+    assert [is_on_io_thread(node, client) for client in clients] == [False] * 4 + [True] * 2
+    assert clients[0]("QUIT") == b"OK"
+    wait_for("a free place on the loop", lambda: not is_on_io_thread(node, Client(node)))
 
 
 def test_io_threads_with_tls(cluster):

@@ -17,7 +17,10 @@
 #include <sys/utsname.h>
 #include <unistd.h>
 
-#define EVENT_LETTERS "KEg$lshzxetdnmA"
+#include "uv/for_server.h"
+
+#define DEFAULT_IO_THREADS_MAX 8u
+#define EVENT_LETTERS          "KEg$lshzxetdnmA"
 
 /* Parses N=MODE[,sharded][,keyspace=NAME][,level=LEVEL]. The buffer `name` receives the name of the keyspace. */
 static bool parse_db(const char *text, cake_redis_db_t *db, char name[CAKE_KEYSPACE_NAME_MAX + 1], bool *is_consistent,
@@ -211,6 +214,13 @@ static int read_socket(const args_t *args, redis_flags_t *out)
     return 0;
 }
 
+/* Two cores remain for the event loop and the workers. On a smaller machine, I/O threads would compete with those. */
+static uint64_t count_default_threads(void)
+{
+    const unsigned cores = cake__usable_cores();
+    return cores < 4 ? 0 : cores - 2 < DEFAULT_IO_THREADS_MAX ? cores - 2 : DEFAULT_IO_THREADS_MAX;
+}
+
 static int read_listening(const args_t *args, redis_flags_t *out)
 {
     if (read_address(args, out) != 0 || read_socket(args, out) != 0)
@@ -230,6 +240,9 @@ static int read_listening(const args_t *args, redis_flags_t *out)
         args_setting_number(args, "redis-script-timeout-ms", &out->script_timeout_ms) != 0 ||
         args_setting_number(args, "redis-io-threads", &out->io_threads) != 0)
         return EXIT_USAGE;
+    out->has_default_threads = !args_has(args, "redis-io-threads");
+    if (out->has_default_threads)
+        out->io_threads = count_default_threads();
     return args_setting_number(args, "redis-max-clients", &out->max_clients);
 }
 
@@ -390,7 +403,9 @@ int redis_open(const args_t *args, redis_flags_t *flags, const cake__redis_extra
     options.key_file = args_value(args, "redis-key", NULL);
     options.events = args_value(args, "redis-events", NULL);
     options.usage = tell_usage;
-    int err = cake__redis_open_with(store, &options, extras, &flags->redis);
+    cake__redis_extras_t all_extras = *extras;
+    all_extras.has_default_threads = flags->has_default_threads;
+    int err = cake__redis_open_with(store, &options, &all_extras, &flags->redis);
     if (err != 0)
         return fail_to_open(args, flags, log, err);
     cake_redis_addr(flags->redis, &addr);
@@ -420,10 +435,9 @@ bool redis_reload(const args_t *args, redis_flags_t *flags, const log_t *log)
 
 #define FILES_PER_IO_THREAD 8u
 
-/* The Cluster port has its own I/O threads. */
 static uint64_t count_thread_files(const redis_flags_t *flags)
 {
-    return flags->io_threads * FILES_PER_IO_THREAD * (flags->cluster_address != NULL ? 2 : 1);
+    return flags->io_threads * FILES_PER_IO_THREAD;
 }
 
 uint64_t redis_count_files(const redis_flags_t *flags)
@@ -433,6 +447,8 @@ uint64_t redis_count_files(const redis_flags_t *flags)
 
 uint64_t redis_limit_clients(redis_flags_t *flags, uint64_t files, const log_t *log)
 {
+    while (flags->has_default_threads && count_thread_files(flags) > files / 4)
+        flags->io_threads--;
     const uint64_t of_threads = count_thread_files(flags) < files ? count_thread_files(flags) : 0;
     files -= of_threads;
     if (flags->max_clients > files) {

@@ -22,7 +22,8 @@ int redis_set_modes(cake_redis_t *redis, const redis_flags_t *flags);
 bool redis_reload(const args_t *args, redis_flags_t *flags, const log_t *log);
 /* Returns how many file descriptors the Redis port needs for max_clients. */
 uint64_t redis_count_files(const redis_flags_t *flags);
-/* Lowers max_clients to this number of file descriptors if necessary. Returns how many the Redis port may use. */
+/* Lowers max_clients, and a default number of I/O threads, to fit this number of file descriptors. Returns how many
+ * the Redis port may use. */
 uint64_t redis_limit_clients(redis_flags_t *flags, uint64_t files, const log_t *log);
 
 #endif

@@ -67,8 +67,8 @@ const cake__flag_t cake__flags[] = {
     {"redis-max-clients", "N", "The maximum number of concurrent Redis connections.", .fallback = "10000", .least = 1,
      .most = 1000000, .redis_names = {"maxclients"}, .redis_form = CAKE__DIRECTIVE_NUMBER},
     {"redis-io-threads", "N",
-     "The number of threads for the sockets and the TLS of Redis clients. They help only if the machine has idle "
-     "cores. Default: 0, so the event loop does this work.",
+     "The number of threads for the sockets and the TLS of Redis clients. With 0, the event loop does this work. "
+     "Default: two fewer than the usable cores, at most 8, and 0 below four cores.",
      .least = 0, .most = CAKE_REDIS_IO_THREADS_MAX},
     {"redis-client-memory-mib", "N",
      "Limits the buffers of all Redis clients together. Above the limit, the clients with the largest buffers are "

@@ -56,6 +56,9 @@ typedef struct cake__redis_extras {
     void (*load_acl)(uint64_t number);
     /* If this member is true, the commands of clients wait until cake__redis_admit_clients is called. */
     bool awaits_admission;
+    /* The user has not asked for the I/O threads. A few connections then stay on the event loop thread, where a lone
+     * client is faster, and the port also opens if the threads cannot start. */
+    bool has_default_threads;
 } cake__redis_extras_t;
 
 /* Works like cake_redis_open, and copies the extras. Invalid extras cause CAKE_EINVAL. */

@@ -3,6 +3,8 @@
 #include "env/env.h"
 #include "node/node.h"
 
+#define LOOP_CLIENTS 4u
+
 static int init_socket(cake__listeners_t *listeners, cake_env_t *env, const cake_redis_options_t *options)
 {
     const size_t len = strlen(options->unix_socket);
@@ -43,6 +45,7 @@ int cake__listeners_add(cake__listeners_t *listeners, const cake_redis_options_t
                         const cake__redis_extras_t *extras)
 {
     CAKE_ASSERT(extras->more_addr_count <= CAKE__REDIS_MORE_ADDRS_MAX);
+    listeners->has_default_threads = extras->has_default_threads;
     for (size_t i = 0; i < extras->more_addr_count; i++) {
         if (extras->more_addrs[i].port == 0 || !may_listen_on(options, &extras->more_addrs[i]))
             return CAKE_EINVAL;
@@ -51,23 +54,35 @@ int cake__listeners_add(cake__listeners_t *listeners, const cake_redis_options_t
     return 0;
 }
 
-static int start_threads(const cake__listeners_t *listeners, cake_env_t *env, cake_listener_t *listener)
+/* In an environment of an earlier version, each listener has its own threads. */
+static int start_threads(const cake__listeners_t *listeners, cake_env_t *env)
 {
-    if (listeners->io_threads == 0 || env->ops->version < 7 || env->ops->listener_offload == NULL)
+    cake_listener_t *open[3 + CAKE__REDIS_MORE_ADDRS_MAX] = {listeners->tcp, listeners->socket, listeners->cluster};
+    size_t count = 0;
+    int err = 0;
+    memcpy((void *)(open + 3), (const void *)listeners->more, sizeof listeners->more);
+    for (size_t i = 0; i < CAKE_COUNT_OF(open); i++) {
+        if (open[i] != NULL)
+            open[count++] = open[i];
+    }
+    if (listeners->io_threads == 0 || count == 0 || env->ops->version < 7 || env->ops->listener_offload == NULL)
         return 0;
-    return env->ops->listener_offload(listener, listeners->io_threads);
+    if (env->ops->version >= 10 && env->ops->listeners_offload != NULL)
+        return env->ops->listeners_offload(open, count, listeners->io_threads,
+                                           listeners->has_default_threads ? LOOP_CLIENTS : 0);
+    for (size_t i = 0; i < count && err == 0; i++)
+        err = env->ops->listener_offload(open[i], listeners->io_threads);
+    return err;
 }
 
-static int open_tcp(const cake__listeners_t *listeners, cake_env_t *env, cake_addr_t *addr, cake_accept_fn accept,
-                    void *arg, cake_listener_t **out)
+static int open_tcp(cake_env_t *env, cake_addr_t *addr, cake_accept_fn accept, void *arg, cake_listener_t **out)
 {
     if (addr->family == 0)
         return 0;
     const int err = env->ops->listen(env, addr, accept, arg, out);
-    if (err != 0)
-        return err;
-    env->ops->listener_addr(*out, addr);
-    return start_threads(listeners, env, *out);
+    if (err == 0)
+        env->ops->listener_addr(*out, addr);
+    return err;
 }
 
 static int open_more(cake__listeners_t *listeners, cake_env_t *env, unsigned family, cake_accept_fn accept,
@@ -89,16 +104,25 @@ int cake__listeners_open(cake__listeners_t *listeners, cake_env_t *env, cake_acc
 {
     int err = open_more(listeners, env, 4, accept, accept_cluster, arg);
     if (err == 0)
-        err = open_tcp(listeners, env, &listeners->addr, accept, arg, &listeners->tcp);
+        err = open_tcp(env, &listeners->addr, accept, arg, &listeners->tcp);
     if (err == 0)
-        err = open_tcp(listeners, env, &listeners->cluster_addr, accept_cluster, arg, &listeners->cluster);
+        err = open_tcp(env, &listeners->cluster_addr, accept_cluster, arg, &listeners->cluster);
     if (err == 0)
         err = open_more(listeners, env, 6, accept, accept_cluster, arg);
-    if (err != 0 || listeners->socket_path[0] == '\0')
+    if (err == 0 && listeners->socket_path[0] != '\0')
+        err = env->ops->listen_unix(env, listeners->socket_path, listeners->socket_mode, NULL, accept, arg,
+                                    &listeners->socket);
+    if (err != 0)
         return err;
-    err = env->ops->listen_unix(env, listeners->socket_path, listeners->socket_mode, listeners->tcp, accept, arg,
-                                &listeners->socket);
-    return err != 0 || listeners->tcp != NULL ? err : start_threads(listeners, env, listeners->socket);
+    err = start_threads(listeners, env);
+    if (err == 0 && listeners->io_threads > 0)
+        cake__log(&env->log, CAKE_LOG_INFO, "the Redis port has %u I/O threads", listeners->io_threads);
+    if (err == 0 || !listeners->has_default_threads)
+        return err;
+    cake__log(&env->log, CAKE_LOG_WARN,
+              "cannot start %u I/O threads for the Redis port: %s; the event loop serves all clients",
+              listeners->io_threads, cake_strerror(err));
+    return 0;
 }
 
 /* Returns whether the listener was open. */

@@ -11,11 +11,12 @@ typedef struct cake__listeners {
     cake_addr_t cluster_addr;                 /* The family is 0 without a Cluster port. */
     char socket_path[CAKE_UNIX_PATH_MAX + 1]; /* The path is empty without a Unix socket. */
     unsigned socket_mode;
-    unsigned io_threads; /* The TCP port and the Unix socket share their threads. */
+    unsigned io_threads; /* All listeners share these threads. */
+    bool has_default_threads;
     cake_listener_t *tcp;
     cake_listener_t *socket;
     cake_listener_t *cluster;
-    /* These are further addresses of the two TCP ports. Their listeners have no I/O threads. */
+    /* These are further addresses of the two TCP ports. */
     cake_addr_t more_addrs[CAKE__REDIS_MORE_ADDRS_MAX];
     cake_listener_t *more[CAKE__REDIS_MORE_ADDRS_MAX];
     size_t more_count;

@@ -282,11 +282,17 @@ static void write_disk(text_t *text, const char *data_dir, const resources_t *re
 /* The names that start with process_ are the same in all Prometheus exporters. */
 static void write_process(http_t *http, text_t *text, const resources_t *resources)
 {
+    static const char loop_cpu[] = "datacake_event_loop_cpu_seconds_total";
+    cake_env_t *env = cake_node_env(http->options.node);
     struct rusage usage = {0};
     (void)getrusage(RUSAGE_SELF, &usage);
     expose_metric(text, "datacake_memory_limit_bytes",
                   "Memory limit of the process: the least of --max-process-memory-mib, the cgroup limit and the RAM.",
                   (double)resources->memory_limit_bytes);
+    expose_family(text, loop_cpu,
+                  "CPU time of the event loop thread, in seconds. A rate near 1 limits the throughput.");
+    if (env->ops->version >= 10 && env->ops->loop_cpu_ns != NULL)
+        expose_sample(text, loop_cpu, "", (double)env->ops->loop_cpu_ns(env) / 1e9);
     expose_metric(text, "process_cpu_seconds_total", "User and system CPU time of the process, in seconds.",
                   (double)(usage.ru_utime.tv_sec + usage.ru_stime.tv_sec) +
                       (double)(usage.ru_utime.tv_usec + usage.ru_stime.tv_usec) / 1e6);

@@ -4,7 +4,6 @@
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
-#include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -12,6 +11,8 @@
 #include <sys/stat.h>
 #include <sys/statvfs.h>
 #include <unistd.h>
+
+#include "uv/for_server.h"
 
 #define STAT_BLOCK_BYTES    512u
 #define DIRECTORY_DEPTH_MAX 4u
@@ -37,44 +38,11 @@ static uint64_t lower_limit(uint64_t a, uint64_t b)
     return a == 0 || (b != 0 && b < a) ? b : a;
 }
 
-/* A cgroup is also bound by the limits of its ancestors. This function overwrites `group`. */
-static uint64_t hierarchy_limit(const char *mount, char *group, const char *file)
-{
-    uint64_t limit = 0;
-    for (char *end = group + strcspn(group, "\n"); end != NULL; end = strrchr(group, '/')) {
-        char path[PATH_MAX];
-        *end = '\0';
-        if (snprintf(path, sizeof path, "%s%s/%s", mount, group, file) < (int)sizeof path)
-            limit = lower_limit(limit, file_number(path, 0));
-    }
-    return limit;
-}
-
-/* The line of cgroup v2 is "0::GROUP", and the line of the memory controller of cgroup v1 is "N:memory:GROUP". */
-static uint64_t cgroup_memory_limit(void)
-{
-    static const char v2[] = "0::", v1[] = ":memory:";
-    char line[PATH_MAX];
-    uint64_t limit = 0;
-    FILE *file = fopen("/proc/self/cgroup", "re");
-    if (file == NULL)
-        return 0;
-    while (fgets(line, sizeof line, file) != NULL) {
-        char *controller = strstr(line, v1);
-        if (strncmp(line, v2, strlen(v2)) == 0)
-            limit = lower_limit(limit, hierarchy_limit("/sys/fs/cgroup", line + strlen(v2), "memory.max"));
-        else if (controller != NULL)
-            limit = lower_limit(
-                limit, hierarchy_limit("/sys/fs/cgroup/memory", controller + strlen(v1), "memory.limit_in_bytes"));
-    }
-    (void)fclose(file);
-    return limit;
-}
-
 uint64_t resources_machine_memory(void)
 {
     const long pages = sysconf(_SC_PHYS_PAGES);
-    return lower_limit(cgroup_memory_limit(), pages > 0 ? (uint64_t)pages * (uint64_t)sysconf(_SC_PAGESIZE) : 0);
+    return lower_limit(cake__cgroup_memory_bytes(""),
+                       pages > 0 ? (uint64_t)pages * (uint64_t)sysconf(_SC_PAGESIZE) : 0);
 }
 
 /* A process that has reached its limit cannot open the directory. */

@@ -20,6 +20,7 @@ typedef struct redis_flags {
     uint64_t client_memory_mib; /* The value 0 selects the default. */
     uint64_t script_timeout_ms, max_clients;
     uint64_t io_threads;
+    bool has_default_threads; /* The flag --redis-io-threads is missing. */
     char keyspaces[CAKE_REDIS_DBS_MAX][CAKE_KEYSPACE_NAME_MAX + 1];
     const char *prefixes[REDIS_PREFIXES_MAX + 1]; /* of strong keys */
     size_t prefix_count;
