@@ -62,10 +62,9 @@ static uint64_t hash_keys(const cake__database_t *database)
     for (const cake__object_t *object; (object = cake__key_table_next(&keys)) != NULL;) {
         if (object->kind == CAKE__KEY_STRING)
             continue;
-        const cake__order_t members = cake__object_members(object);
         uint64_t chain = cake__checksum_weight(object);
-        for (size_t i = 0; i < members.count; i++)
-            chain = cake__mix64(chain + cake__checksum_name(cake__order_at(&members, i).name));
+        for (cake__order_walk_t walk = cake__object_walk(object); walk.left > 0;)
+            chain = cake__mix64(chain + cake__checksum_name(cake__order_next(&walk)->name));
         hash += chain;
     }
     return hash;

@@ -73,11 +73,11 @@ uint64_t cake__dataset_bytes(const cake__dataset_t *dataset)
 /* ---- Effects on whole keys --------------------------------------------------------------------------------------- */
 
 /* Copies an object without a body. Returns NULL if there is no memory. */
-static cake__object_t *copy_object(const cake__dataset_t *dataset, const cake__object_t *object, cake_slice_t key,
+static cake__object_t *copy_object(cake__dataset_t *dataset, const cake__object_t *object, cake_slice_t key,
                                    uint64_t expires_ms)
 {
     const cake_slice_t value = cake__object_value(object);
-    cake__object_t *copy = cake__object_new(dataset->alloc, object->kind, key, value.len, expires_ms);
+    cake__object_t *copy = cake__object_new(&dataset->garbage.cells, object->kind, key, value.len, expires_ms);
     if (copy != NULL && value.len > 0)
         memcpy(cake__object_room(copy), value.data, value.len);
     return copy;

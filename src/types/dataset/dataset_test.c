@@ -49,7 +49,7 @@ typedef struct experiment {
     uint8_t *arena; /* The values of the models are allocated from here. */
 } experiment_t;
 
-/* The last two names have the same score. */
+/* The last two names have the same score, and only they fit a flat list. */
 static const char *const names[NAMES] = {"", "a", "ab", "b", "12345678x", "12345678y"};
 
 static unsigned draw(experiment_t *experiment, uint64_t bound)

@@ -6,7 +6,8 @@
 
 void cake__garbage_init(cake__garbage_t *garbage, const cake_alloc_t *alloc)
 {
-    garbage->pages = (cake__page_pool_t){alloc, .hold = &garbage->hold, .part = CAKE__NO_PART};
+    cake__cells_init(&garbage->cells, alloc);
+    garbage->pages = (cake__page_pool_t){alloc, &garbage->cells, .hold = &garbage->hold, .part = CAKE__NO_PART};
     garbage->index_pages = (cake__page_pool_t){alloc};
 }
 
@@ -39,6 +40,9 @@ static void dispose_item(cake__garbage_t *garbage, cake__garbage_item_t item)
     switch (item.kind) {
     case CAKE__GARBAGE_BLOCK:
         cake__free(garbage->pages.alloc, item.block);
+        break;
+    case CAKE__GARBAGE_STRING:
+        cake__body_free(item.block, CAKE__KEY_STRING, &garbage->cells);
         break;
     case CAKE__GARBAGE_OBJECT:
         cake__object_free(item.block, &garbage->pages);

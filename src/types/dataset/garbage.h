@@ -10,6 +10,7 @@
 
 typedef enum cake__garbage_kind {
     CAKE__GARBAGE_BLOCK,
+    CAKE__GARBAGE_STRING, /* The item is the body of a string. */
     CAKE__GARBAGE_OBJECT,
     CAKE__GARBAGE_LEAF,
     CAKE__GARBAGE_DATABASE,
@@ -29,6 +30,7 @@ typedef struct cake__garbage_list {
 typedef struct cake__garbage {
     cake__page_pool_t pages;       /* This pool has the pages of the collections, and the current epoch. */
     cake__page_pool_t index_pages; /* No snapshot uses the indexes of the databases. */
+    cake__cells_t cells;           /* The values of the dataset are allocated here. */
     cake__page_hold_t hold;
     cake__garbage_list_t arrivals; /* The next collection sorts these items into `held`. */
     cake__garbage_list_t held[CAKE__SNAPSHOT_PARTS];
@@ -46,7 +48,7 @@ static inline bool cake__garbage_has_snapshot(const cake__garbage_t *garbage)
     return cake__page_hold_covers(&garbage->hold, 0);
 }
 
-/* Returns false if cake__garbage_collect certainly has nothing to do. */
+/* Returns false if cake__garbage_collect certainly has nothing to free. */
 static inline bool cake__garbage_exists(const cake__garbage_t *garbage)
 {
     return garbage->pages.retired != NULL || garbage->pages.dropped != NULL || garbage->index_pages.retired != NULL ||

@@ -41,6 +41,7 @@ static int change_orders(cake__dataset_t *dataset, cake__collection_t *collectio
     cake__page_pool_t *pool = pool_for(dataset, collection);
     cake__scored_t *member = &step->member, old;
     pool->packs_values = cake__kind_packs_values(kind);
+    pool->makes_runs = kind == CAKE__KEY_LIST;
     const int err = step->is_removal ? cake__order_remove(pool, &collection->by_name, 0, member->name, &old)
                                      : cake__order_put(pool, &collection->by_name, member, &old);
     if (err != 0)
@@ -188,7 +189,8 @@ static int trim_orders(cake__dataset_t *dataset, const cake__effect_t *effect, c
             count -= leaf.count;
             err = take_leaf_step(dataset, effect->db, object, &leaf);
         } else if (err == CAKE_ENOTFOUND) {
-            const cake__scored_t member = {.name = cake__order_at(order, (size_t)effect->head).name};
+            cake__order_walk_t walk = cake__order_from(order, (size_t)effect->head, false);
+            const cake__scored_t member = {.name = cake__order_next(&walk)->name};
             count--;
             err = take_member_step(dataset, effect->db, object, member, true);
         }
@@ -203,8 +205,8 @@ static int edit_flat(cake__dataset_t *dataset, const cake__effect_t *effect, cak
                      const cake__flat_edit_t *edit, uint64_t difference)
 {
     cake__object_t *object = old_object == NULL
-                                 ? cake__object_new(dataset->alloc, effect->kind, effect->key, edit->len, 0)
-                                 : cake__object_new(dataset->alloc, old_object->kind, effect->key, edit->len,
+                                 ? cake__object_new(&dataset->garbage.cells, effect->kind, effect->key, edit->len, 0)
+                                 : cake__object_new(&dataset->garbage.cells, old_object->kind, effect->key, edit->len,
                                                     cake__object_expiry(old_object));
     if (object == NULL)
         return CAKE_ENOMEM;

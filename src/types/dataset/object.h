@@ -1,6 +1,6 @@
 /* object.h: a key with its value, in one allocation.
  *
- *      object   header | u32 key length, u16 value length, if the object is *wide* | key | value | u64 expiry time
+ *      object   header | u32 length of a long key | key | u16 length of a long value | value | u64 expiry time
  *
  * A short string or a flat collection (encoding/flat.h) is stored in the object, which is replaced for each change. A
  * larger value is a separate *body* that changes in place, and the object holds its address. */
@@ -11,9 +11,9 @@
 
 #define CAKE__INLINE_STRING_MAX 1024u
 #define CAKE__VERSION_MAX       ((UINT64_C(1) << 53) - 1)
-#define CAKE__OBJECT_WIDE       127u /* A wide object has this key_len. */
+#define CAKE__OBJECT_WIDE       127u /* An object with a long key has this key_len. */
+#define CAKE__OBJECT_LONG       254u /* An object with a long value has this value_len. */
 #define CAKE__OBJECT_BODY       255u /* An object with a body has this value_len. */
-#define CAKE__OBJECT_WIDE_BYTES (sizeof(uint32_t) + sizeof(uint16_t))
 
 typedef struct __attribute__((packed, aligned(4))) cake__object {
     uint64_t version : 53; /* This version has last changed the key. See cake__dataset_version_of. */
@@ -61,7 +61,7 @@ static inline cake_slice_t cake__object_key(const cake__object_t *object)
     if (object->key_len != CAKE__OBJECT_WIDE)
         return cake__slice(object->rest, object->key_len);
     memcpy(&len, object->rest, sizeof len);
-    return cake__slice(object->rest + CAKE__OBJECT_WIDE_BYTES, len);
+    return cake__slice(object->rest + sizeof len, len);
 }
 
 static inline bool cake__object_has_body(const cake__object_t *object)
@@ -73,12 +73,12 @@ static inline bool cake__object_has_body(const cake__object_t *object)
 static inline cake_slice_t cake__object_value(const cake__object_t *object)
 {
     const cake_slice_t key = cake__object_key(object);
-    uint16_t len = object->value_len;
-    if (cake__object_has_body(object))
-        len = sizeof(void *);
-    else if (object->key_len == CAKE__OBJECT_WIDE)
-        memcpy(&len, object->rest + sizeof(uint32_t), sizeof len);
-    return cake__slice((const uint8_t *)key.data + key.len, len);
+    const uint8_t *end = (const uint8_t *)key.data + key.len;
+    uint16_t len;
+    if (object->value_len != CAKE__OBJECT_LONG)
+        return cake__slice(end, cake__object_has_body(object) ? sizeof(void *) : object->value_len);
+    memcpy(&len, end, sizeof len);
+    return cake__slice(end + sizeof len, len);
 }
 
 /* The object must have a body. The result is NULL if a rename has handed the body to another object. */
@@ -141,9 +141,9 @@ static inline bool cake__kind_packs_values(cake__key_kind_t kind)
 }
 
 /* Returns an object with room for a value, which the caller fills in, or NULL. */
-cake__object_t *cake__object_new(const cake_alloc_t *alloc, cake__key_kind_t kind, cake_slice_t key, size_t value_len,
+cake__object_t *cake__object_new(cake__cells_t *cells, cake__key_kind_t kind, cake_slice_t key, size_t value_len,
                                  uint64_t expires_ms);
-/* Returns an object that owns the body, or NULL. */
+/* Returns an object that owns the body, or NULL. Such an object is never a cell. */
 cake__object_t *cake__object_wrap(const cake_alloc_t *alloc, cake__key_kind_t kind, cake_slice_t key,
                                   cake__body_t *body, uint64_t expires_ms);
 /* Returns the writable bytes of cake__object_value. */
@@ -151,6 +151,8 @@ uint8_t *cake__object_room(cake__object_t *object);
 /* The next two functions require an object with a body. */
 void cake__object_set_body(cake__object_t *object, cake__body_t *body);
 void cake__object_set_expiry(cake__object_t *object, uint64_t expires_ms);
+/* Frees a body, but not the pages of a collection. body may be NULL. */
+void cake__body_free(cake__body_t *body, cake__key_kind_t kind, cake__cells_t *cells);
 /* Frees the object and its body, which no snapshot may use. The pool frees the pages later. object may be NULL. */
 void cake__object_free(cake__object_t *object, cake__page_pool_t *pool);
 

@@ -50,7 +50,7 @@ static void discard_object(cake__dataset_t *dataset, cake__object_t *object)
 }
 
 /* The copy of a collection shares its pages, which are copied one by one when they change. */
-static cake__body_t *copy_body(const cake__dataset_t *dataset, const cake__object_t *object, unsigned part)
+static cake__body_t *copy_body(cake__dataset_t *dataset, const cake__object_t *object, unsigned part)
 {
     cake__body_t *copy;
     if (object->kind == CAKE__KEY_STRING) {
@@ -83,14 +83,17 @@ cake__object_t *cake__steps_unshare(cake__dataset_t *dataset, unsigned db, cake_
                                             : cake__object_wrap(dataset->alloc, object->kind, cake__object_key(object),
                                                                 own_body, cake__object_expiry(object));
     if (copy == NULL || !cake__database_exchange(dataset, dataset->dbs[db], object, copy)) {
-        cake__free(dataset->alloc, own_body);
+        cake__body_free(own_body, object->kind, &garbage->cells);
         cake__free(dataset->alloc, copy);
         return NULL;
     }
     *copy = *object;
-    const uint64_t bytes =
-        object->kind == CAKE__KEY_STRING ? cake__object_bytes(object) : 2 * sizeof(cake__collection_t);
-    cake__garbage_hold(garbage, (cake__garbage_item_t){body, CAKE__GARBAGE_BLOCK, part}, bytes);
+    if (object->kind == CAKE__KEY_STRING)
+        cake__garbage_hold(garbage, (cake__garbage_item_t){body, CAKE__GARBAGE_STRING, part},
+                           cake__object_bytes(object));
+    else
+        cake__garbage_hold(garbage, (cake__garbage_item_t){body, CAKE__GARBAGE_BLOCK, part},
+                           2 * sizeof(cake__collection_t));
     cake__garbage_hold(garbage, (cake__garbage_item_t){object, CAKE__GARBAGE_BLOCK, part}, 0);
     return copy;
 }
@@ -239,7 +242,7 @@ int cake__steps_clone(cake__dataset_t *dataset, const cake__object_t *source, un
     cake__object_t *clone =
         body == NULL ? NULL : cake__object_wrap(dataset->alloc, source->kind, key, body, cake__object_expiry(source));
     if (clone == NULL) {
-        cake__free(dataset->alloc, body);
+        cake__body_free(body, source->kind, &dataset->garbage.cells);
         return CAKE_ENOMEM;
     }
     cake__collection_t *collection = cake__object_collection(clone);
@@ -356,7 +359,7 @@ static void discard_item(cake__dataset_t *dataset, const cake__undo_t *step)
 void cake__dataset_end_command(cake__dataset_t *dataset)
 {
     while (dataset->superseded_count > 0)
-        cake__free(dataset->alloc, dataset->superseded[--dataset->superseded_count]);
+        cake__object_free(dataset->superseded[--dataset->superseded_count], &dataset->garbage.pages);
     dataset->superseded_bytes = 0;
 }
 
@@ -375,6 +378,8 @@ static void end_changes(cake__dataset_t *dataset, size_t step_count)
     }
     if (cake__garbage_exists(&dataset->garbage))
         (void)cake__garbage_collect(&dataset->garbage, 2 * step_count + COLLECT_MARGIN);
+    else
+        dataset->garbage.pages.age++;
 }
 
 void cake__dataset_commit(cake__dataset_t *dataset)

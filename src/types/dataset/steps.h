@@ -95,7 +95,7 @@ int cake__member_put(cake__dataset_t *dataset, const cake__effect_t *effect, cak
 int cake__member_remove(cake__dataset_t *dataset, const cake__effect_t *effect, cake__object_t *object);
 int cake__members_trim(cake__dataset_t *dataset, const cake__effect_t *effect, cake__object_t *object);
 /* Returns a long string with room for this many bytes, and without contents, or NULL. */
-cake__long_string_t *cake__long_string_new(const cake__dataset_t *dataset, size_t len);
+cake__long_string_t *cake__long_string_new(cake__dataset_t *dataset, size_t len);
 void cake__string_undo(cake__dataset_t *dataset, const cake__undo_t *step);
 /* Undoes a step of a member or a leaf. Returns false if there is no memory. */
 bool cake__members_undo(cake__dataset_t *dataset, cake__undo_t *step);

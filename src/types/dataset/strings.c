@@ -3,9 +3,9 @@
 
 #include "types/dataset/staged.h"
 
-cake__long_string_t *cake__long_string_new(const cake__dataset_t *dataset, size_t len)
+cake__long_string_t *cake__long_string_new(cake__dataset_t *dataset, size_t len)
 {
-    cake__long_string_t *string = cake__malloc(dataset->alloc, sizeof *string + len);
+    cake__long_string_t *string = cake__cells_new(&dataset->garbage.cells, sizeof *string + len);
     if (string != NULL)
         *string = (cake__long_string_t){{0, dataset->garbage.pages.epoch, CAKE__NO_PART}, (uint32_t)len, (uint32_t)len};
     return string;
@@ -32,12 +32,13 @@ static void write_string(uint8_t *bytes, size_t len, const cake__effect_t *effec
         memcpy(bytes + len - effect->tail, (const char *)before.data + before.len - effect->tail, (size_t)effect->tail);
 }
 
-static cake__object_t *build_string(const cake__dataset_t *dataset, const cake__effect_t *effect, cake_slice_t before,
+static cake__object_t *build_string(cake__dataset_t *dataset, const cake__effect_t *effect, cake_slice_t before,
                                     size_t len)
 {
     cake__object_t *object;
     if (len <= CAKE__INLINE_STRING_MAX) {
-        if ((object = cake__object_new(dataset->alloc, CAKE__KEY_STRING, effect->key, len, effect->expires_ms)) != NULL)
+        object = cake__object_new(&dataset->garbage.cells, CAKE__KEY_STRING, effect->key, len, effect->expires_ms);
+        if (object != NULL)
             write_string(cake__object_room(object), len, effect, before);
         return object;
     }
@@ -48,15 +49,14 @@ static cake__object_t *build_string(const cake__dataset_t *dataset, const cake__
     string->body.checksum = cake__checksum_blocks(cake__slice(string->bytes, len), 0, len);
     object = cake__object_wrap(dataset->alloc, CAKE__KEY_STRING, effect->key, &string->body, effect->expires_ms);
     if (object == NULL)
-        cake__free(dataset->alloc, string);
+        cake__body_free(&string->body, CAKE__KEY_STRING, &dataset->garbage.cells);
     return object;
 }
 
 /* ---- Changing in place ------------------------------------------------------------------------------------------- */
 
 /* The capacity grows by a quarter, so that appends take linear time. Returns NULL if there is no memory. */
-static cake__long_string_t *reserve_bytes(const cake__dataset_t *dataset, unsigned db, cake__object_t *object,
-                                          size_t len)
+static cake__long_string_t *reserve_bytes(cake__dataset_t *dataset, unsigned db, cake__object_t *object, size_t len)
 {
     cake__long_string_t *string = (void *)cake__object_body(object);
     if (len <= string->capacity)
@@ -65,7 +65,9 @@ static cake__long_string_t *reserve_bytes(const cake__dataset_t *dataset, unsign
                                 ? cake__staged_id(cake__object_key(object)) >> CAKE__STAGED_LENGTH_SHIFT
                                 : (uint64_t)string->len * 5 / 4;
     const uint64_t capacity = cake__min_u64(cake__max_u64(len, wanted), UINT32_MAX);
-    if ((string = cake__realloc(dataset->alloc, string, sizeof *string + (size_t)capacity)) == NULL)
+    string = cake__cells_grow(&dataset->garbage.cells, string, sizeof *string + string->capacity,
+                              sizeof *string + (size_t)capacity);
+    if (string == NULL)
         return NULL;
     string->capacity = (uint32_t)capacity;
     cake__object_set_body(object, &string->body);

@@ -5,7 +5,8 @@
 
 #define HEADER_BYTES  sizeof(uint16_t)
 #define LENGTHS_BYTES 2u
-#define COUNT_MASK    0x3fffu
+#define COUNT_MASK    0x1fffu
+#define HAS_DIGITS    0x2000u /* The collection is a list. */
 #define HAS_SCORES    0x4000u
 #define HAS_INTEGERS  0x8000u /* The set has only ever held integers. */
 
@@ -31,6 +32,32 @@ static uint64_t score_of(unsigned header, const uint8_t *entry)
     return header & HAS_SCORES ? cake__load_be(entry + LENGTHS_BYTES + entry[0], sizeof(uint64_t)) : 0;
 }
 
+/* ---- Names of list items ----------------------------------------------------------------------------------------- */
+
+/* A digit is the middle one plus its distance, so the last bytes of the two are the same. Returns an empty name for a
+ * name that would be taken for a shortened digit. */
+static cake_slice_t shorten_name(unsigned header, cake_slice_t name)
+{
+    if ((header & HAS_DIGITS) == 0 || name.len > CAKE__DIGIT_BYTES)
+        return name;
+    if (name.len < CAKE__DIGIT_BYTES)
+        return cake__slice("", 0);
+    const int64_t distance = (int64_t)(cake__load_be(name.data, CAKE__DIGIT_BYTES) - CAKE__MIDDLE_DIGIT);
+    const size_t skipped = (size_t)__builtin_clrsbll(distance) / 8;
+    return cake__slice((const uint8_t *)name.data + skipped, CAKE__DIGIT_BYTES - skipped);
+}
+
+static cake_slice_t name_of(unsigned header, const uint8_t *entry, uint8_t *digit)
+{
+    const uint8_t *name = entry + LENGTHS_BYTES;
+    if ((header & HAS_DIGITS) == 0 || entry[0] >= CAKE__DIGIT_BYTES)
+        return cake__slice(name, entry[0]);
+    const uint64_t sign = UINT64_C(1) << (8 * entry[0] - 1);
+    if (digit != NULL)
+        cake__store_be(digit, CAKE__MIDDLE_DIGIT + (cake__load_be(name, entry[0]) ^ sign) - sign, CAKE__DIGIT_BYTES);
+    return cake__slice(digit, CAKE__DIGIT_BYTES);
+}
+
 /* ---- Reading ----------------------------------------------------------------------------------------------------- */
 
 cake__order_t cake__flat_view(cake_slice_t flat)
@@ -46,11 +73,11 @@ size_t cake__flat_seek(const uint8_t *flat, size_t rank)
     return at;
 }
 
-size_t cake__flat_read(const uint8_t *flat, size_t at, cake__scored_t *out)
+size_t cake__flat_read(const uint8_t *flat, size_t at, uint8_t *digit, cake__scored_t *out)
 {
-    const uint8_t *entry = flat + at, *name = entry + LENGTHS_BYTES, *value = name + entry[0];
-    *out =
-        (cake__scored_t){score_of(header_of(flat), entry), cake__slice(name, entry[0]), cake__slice(value, entry[1])};
+    const uint8_t *entry = flat + at, *value = entry + LENGTHS_BYTES + entry[0];
+    const unsigned header = header_of(flat);
+    *out = (cake__scored_t){score_of(header, entry), name_of(header, entry, digit), cake__slice(value, entry[1])};
     return at + entry_bytes(entry);
 }
 
@@ -77,12 +104,20 @@ static size_t find_entry(const uint8_t *flat, cake_slice_t name)
     return 0;
 }
 
+/* Works like find_entry, and also reads the entry. */
+static size_t find_member(const uint8_t *flat, cake_slice_t name, cake__scored_t *out)
+{
+    const size_t at = find_entry(flat, shorten_name(header_of(flat), name));
+    if (at != 0) {
+        (void)cake__flat_read(flat, at, NULL, out);
+        out->name = out->name.data != NULL ? out->name : name;
+    }
+    return at;
+}
+
 bool cake__flat_find(const uint8_t *flat, cake_slice_t name, cake__scored_t *out)
 {
-    const size_t at = find_entry(flat, name);
-    if (at != 0)
-        (void)cake__flat_read(flat, at, out);
-    return at != 0;
+    return find_member(flat, name, out) != 0;
 }
 
 /* Both names are integers without leading zeros. */
@@ -103,7 +138,8 @@ static size_t find_place(const uint8_t *flat, uint64_t score, cake_slice_t name,
     size_t left = header & COUNT_MASK;
     for (; left > 0; left--, entry += entry_bytes(entry)) {
         const uint64_t own_score = score_of(header, entry);
-        const cake_slice_t own_name = cake__slice(entry + LENGTHS_BYTES, entry[0]);
+        uint8_t digit[CAKE__DIGIT_BYTES];
+        const cake_slice_t own_name = name_of(header, entry, digit);
         if (header & HAS_INTEGERS ? !is_smaller_integer(own_name, name)
             : own_score != score  ? own_score > score
                                   : cake__slice_compare(own_name, name) >= 0)
@@ -139,20 +175,22 @@ cake__flat_edit_t cake__flat_trim(cake_slice_t flat, size_t first, size_t count)
 
 bool cake__flat_remove(cake_slice_t flat, cake_slice_t name, cake__scored_t *old, cake__flat_edit_t *out)
 {
-    const size_t at = find_entry(flat.data, name);
+    const size_t at = find_member(flat.data, name, old);
     if (at != 0)
-        *out = cut_entries(flat, at, cake__flat_read(flat.data, at, old), 1);
+        *out = cut_entries(flat, at, at + entry_bytes((const uint8_t *)flat.data + at), 1);
     return at != 0;
 }
 
 bool cake__flat_put(cake_slice_t flat, cake__key_kind_t kind, const cake__scored_t *member, cake__scored_t *old,
                     cake__flat_edit_t *out)
 {
-    static const uint8_t empty[CAKE__KEY_KINDS][HEADER_BYTES] = {
-        [CAKE__KEY_SET] = {0, HAS_INTEGERS >> 8}, [CAKE__KEY_SORTED] = {0, HAS_SCORES >> 8}};
+    static const uint8_t empty[CAKE__KEY_KINDS][HEADER_BYTES] = {[CAKE__KEY_SET] = {0, HAS_INTEGERS >> 8},
+                                                                 [CAKE__KEY_SORTED] = {0, HAS_SCORES >> 8},
+                                                                 [CAKE__KEY_LIST] = {0, HAS_DIGITS >> 8}};
     const uint64_t text_len = cake__max_u64(member->name.len, member->value.len);
     size_t rank;
-    if (kind == CAKE__KEY_STREAM || text_len > UINT8_MAX || member->expires_ms != 0)
+    if (kind == CAKE__KEY_STREAM || text_len > UINT8_MAX || member->expires_ms != 0 ||
+        (kind == CAKE__KEY_LIST && member->name.len < CAKE__DIGIT_BYTES))
         return false;
     if (flat.len == 0)
         flat = cake__slice(empty[kind], HEADER_BYTES);
@@ -167,7 +205,8 @@ bool cake__flat_put(cake_slice_t flat, cake__key_kind_t kind, const cake__scored
         out->added_at = find_place(flat.data, 0, member->name, &rank);
     out->added = member;
     out->header++;
-    out->len += LENGTHS_BYTES + member->name.len + member->value.len;
+    out->name_len = shorten_name(out->header, member->name).len;
+    out->len += LENGTHS_BYTES + out->name_len + member->value.len;
     const size_t count_max = kind == CAKE__KEY_HASH || (out->header & HAS_INTEGERS) != 0 ? HASH_COUNT_MAX : COUNT_MAX;
     return (out->header & COUNT_MASK) <= count_max &&
            out->len <= (text_len <= TEXT_MAX ? CAKE__FLAT_BYTES_MAX : SHORT_BYTES);
@@ -196,9 +235,11 @@ void cake__flat_write(const cake__flat_edit_t *edit, uint8_t *out)
     cake__store_le(out, edit->header, HEADER_BYTES);
     out = append_kept(out + HEADER_BYTES, edit, HEADER_BYTES, edit->added_at);
     if (edit->added != NULL) {
-        *out++ = (uint8_t)edit->added->name.len;
+        const cake_slice_t name = edit->added->name;
+        *out++ = (uint8_t)edit->name_len;
         *out++ = (uint8_t)edit->added->value.len;
-        out = append_bytes(out, edit->added->name.data, edit->added->name.len);
+        if (name.len > 0)
+            out = append_bytes(out, (const uint8_t *)name.data + (name.len - edit->name_len), edit->name_len);
         out = append_bytes(out, edit->added->value.data, edit->added->value.len);
     }
     (void)append_kept(out, edit, edit->added_at, edit->source.len);

@@ -5,7 +5,10 @@
  *
  * A small collection of Redis fits if it has less than 64 KiB, and has the same sequence of entries, because programs
  * rely on that. A hash keeps the sequence of insertion. So does a set, unless it has only ever held integers, which it
- * sorts. A sorted set is sorted by score, and a list by name. */
+ * sorts. A sorted set is sorted by score, and a list by name.
+ *
+ * A list stores a name of one digit (page.h) as its signed distance from CAKE__MIDDLE_DIGIT, in as few bytes as
+ * possible. */
 #ifndef CAKE_TYPES_FLAT_H
 #define CAKE_TYPES_FLAT_H
 
@@ -13,12 +16,14 @@
 #include "types/encoding/owner.h"
 
 #define CAKE__FLAT_BYTES_MAX UINT16_MAX
+#define CAKE__MIDDLE_DIGIT   (UINT64_C(1) << 63) /* The names of a list's items begin around this number. */
 
 /* An edit describes a copy of a flat collection without one range of bytes, and possibly with a new entry. */
 typedef struct cake__flat_edit {
     cake_slice_t source;
     size_t cut_at, cut_len;
     const cake__scored_t *added; /* This may be NULL. */
+    size_t name_len;             /* The new entry stores this many last bytes of its name. */
     size_t added_at;             /* The new entry goes before this offset of the source. */
     uint16_t header;
     size_t len; /* The copy has this many bytes. */
@@ -45,7 +50,7 @@ bool cake__flat_find(const uint8_t *flat, cake_slice_t name, cake__scored_t *out
 size_t cake__flat_place(const uint8_t *flat, uint64_t score, cake_slice_t name);
 /* Returns the offset of the entry with this rank. */
 size_t cake__flat_seek(const uint8_t *flat, size_t rank);
-/* Reads the entry at an offset, and returns the offset of the next entry. */
-size_t cake__flat_read(const uint8_t *flat, size_t at, cake__scored_t *out);
+/* Reads the entry at an offset, and returns the offset of the next entry. `digit` is as in cake__run_read. */
+size_t cake__flat_read(const uint8_t *flat, size_t at, uint8_t *digit, cake__scored_t *out);
 
 #endif

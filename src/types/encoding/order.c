@@ -5,14 +5,16 @@
 #include <math.h>
 
 #include "types/encoding/flat.h"
+#include "types/encoding/run.h"
 
 #define SIGN        (UINT64_C(1) << 63)
 #define LEVELS_MAX  32u
 #define ROOT_BYTES  272u /* A new root has room for its two links and any key. */
 #define SHRINK_MIN  256u
-#define LONG_LEAVES 16u /* An order with this many leaves starts a further one at the full size. */
+#define LONG_LEAVES 16u /* In an order with this many leaves, a leaf at either end doubles when it grows. */
+#define START_SHARE 8u  /* A new leaf at either end starts at this fraction of its neighbor. */
 
-/* A path leads from the root to an entry, and is indexed by level. No snapshot shares its pages. */
+/* A path leads from the root to an entry, and is indexed by level. No snapshot shares its pages, and none is a run. */
 typedef struct {
     cake__page_pool_t *pool;
     cake__order_t *order;
@@ -40,6 +42,19 @@ double cake__score_of(uint64_t sortable)
 
 /* ---- Reading ----------------------------------------------------------------------------------------------------- */
 
+static bool search_page(const cake__page_t *page, cake__search_t *search, size_t *slot)
+{
+    return cake__page_is_run(page) ? cake__run_search(page, search, slot) : cake__page_search(page, search, slot);
+}
+
+static void read_entry(const cake__page_t *leaf, size_t slot, uint8_t *digit, cake__scored_t *out)
+{
+    if (cake__page_is_run(leaf))
+        cake__run_read(leaf, slot, digit, out);
+    else
+        cake__entry_unpack(cake__page_entry(leaf, slot), out);
+}
+
 bool cake__order_find(const cake__order_t *order, uint64_t score, cake_slice_t name, cake__scored_t *out)
 {
     const cake__page_t *page = order->root;
@@ -49,9 +64,10 @@ bool cake__order_find(const cake__order_t *order, uint64_t score, cake_slice_t n
         return cake__flat_find(order->flat, name, out);
     for (; page != NULL && page->level > 0; page = cake__page_link(page, slot).child)
         (void)cake__page_search(page, &search, &slot);
-    if (page == NULL || !cake__page_search(page, &search, &slot))
+    if (page == NULL || !search_page(page, &search, &slot))
         return false;
-    cake__entry_unpack(cake__page_entry(page, slot), out);
+    read_entry(page, slot, NULL, out);
+    out->name = out->name.data != NULL ? out->name : name;
     return true;
 }
 
@@ -70,7 +86,7 @@ size_t cake__order_place(const cake__order_t *order, uint64_t score, cake_slice_
     if (order->flat != NULL)
         return cake__flat_place(order->flat, score, name);
     for (const cake__page_t *page = order->root; page != NULL;) {
-        (void)cake__page_search(page, &search, &slot);
+        (void)search_page(page, &search, &slot);
         rank += count_before(page, slot);
         page = page->level == 0 ? NULL : cake__page_link(page, slot).child;
     }
@@ -106,12 +122,12 @@ const cake__scored_t *cake__order_next(cake__order_walk_t *walk)
     if (walk->order.flat != NULL) {
         if (walk->slot == 0 || walk->is_descending)
             walk->slot = cake__flat_seek(walk->order.flat, rank);
-        walk->slot = cake__flat_read(walk->order.flat, walk->slot, &walk->entry);
+        walk->slot = cake__flat_read(walk->order.flat, walk->slot, walk->digit, &walk->entry);
         return &walk->entry;
     }
     if (walk->leaf == NULL)
         walk->leaf = find_leaf(&walk->order, rank, &walk->slot);
-    cake__entry_unpack(cake__page_entry(walk->leaf, walk->slot), &walk->entry);
+    read_entry(walk->leaf, walk->slot, walk->digit, &walk->entry);
     if (walk->is_descending ? walk->slot-- == 0 : ++walk->slot == walk->leaf->count)
         walk->leaf = NULL;
     return &walk->entry;
@@ -122,10 +138,10 @@ cake__scored_t cake__order_at(const cake__order_t *order, size_t rank)
     cake__scored_t entry = {0};
     size_t slot;
     if (rank < order->count && order->flat != NULL) {
-        (void)cake__flat_read(order->flat, cake__flat_seek(order->flat, rank), &entry);
+        (void)cake__flat_read(order->flat, cake__flat_seek(order->flat, rank), NULL, &entry);
     } else if (rank < order->count) {
         const cake__page_t *leaf = find_leaf(order, rank, &slot);
-        cake__entry_unpack(cake__page_entry(leaf, slot), &entry);
+        read_entry(leaf, slot, NULL, &entry);
     }
     return entry;
 }
@@ -135,7 +151,9 @@ cake__scored_t cake__order_at(const cake__order_t *order, size_t rank)
 /* Replaces a page of the path with a copy that has room for more bytes. Returns false if there is no memory. */
 static bool replace_page(order_path_t *path, unsigned level, size_t room)
 {
-    cake__page_t *page = path->pages[level], *copy = cake__page_copy(path->pool, page, 0, page->count, room);
+    cake__page_t *page = path->pages[level];
+    cake__page_t *copy = cake__page_is_run(page) ? cake__run_expand(path->pool, page)
+                                                 : cake__page_copy(path->pool, page, 0, page->count, room);
     if (copy == NULL)
         return false;
     if (page == path->order->root) {
@@ -156,7 +174,9 @@ static int find_path(order_path_t *path, unsigned last_level, uint64_t score, ca
     cake__search_t search = {score, name};
     unsigned level = path->order->root->level;
     for (path->pages[level] = path->order->root;; level--) {
-        if (cake__page_pool_shares(path->pool, path->pages[level]->block.epoch) && !replace_page(path, level, 0))
+        const cake__page_t *page = path->pages[level];
+        if ((cake__page_is_run(page) || cake__page_pool_shares(path->pool, page->block.epoch)) &&
+            !replace_page(path, level, 0))
             return CAKE_ENOMEM;
         const bool is_found = cake__page_search(path->pages[level], &search, &path->slots[level]);
         if (level == last_level)
@@ -230,15 +250,14 @@ static int link_halves(order_path_t *path, unsigned level, cake__page_t *left, c
     return err;
 }
 
-/* An entry at either end of the order starts a new leaf, so that lists and streams leave their pages full. */
-static size_t choose_cut(const order_path_t *path, unsigned level, size_t slot)
+static bool is_at_end(const order_path_t *path, unsigned level, size_t slot)
 {
     bool is_first = level == 0 && slot == 0, is_last = level == 0 && slot == path->pages[0]->count;
     for (unsigned above = path->order->root->level; above > 0; above--) {
         is_first &= path->slots[above] == 0;
         is_last &= path->slots[above] + 1 == path->pages[above]->count;
     }
-    return is_first || is_last ? slot : cake__page_middle(path->pages[level]);
+    return is_first || is_last;
 }
 
 static cake__page_t *make_half(const order_path_t *path, cake__page_t *page, size_t from, size_t to, size_t room)
@@ -247,16 +266,33 @@ static cake__page_t *make_half(const order_path_t *path, cake__page_t *page, siz
         return page;
     if (from < to)
         return cake__page_copy(path->pool, page, from, to, room);
-    const size_t share = path->order->count >= (size_t)LONG_LEAVES * page->count ? 1 : 4;
-    return cake__page_new(path->pool, 0, (size_t)cake__max_u64(cake__page_entry_bytes(page) / share, room),
-                          (size_t)cake__max_u64(page->count / share, 1));
+    return cake__page_new(path->pool, 0, (size_t)cake__max_u64(cake__page_entry_bytes(page) / START_SHARE, room),
+                          (size_t)cake__max_u64(page->count / START_SHARE, 1));
 }
 
+/* A full leaf at an end of a list stays as it is, so that pushes and pops there do not convert it again and again. Its
+ * inner neighbor becomes a run. */
+static void compact_neighbor(const order_path_t *path, bool is_at_head)
+{
+    if (path->order->root->level == 0 || path->pages[1]->count < 2)
+        return;
+    const size_t slot = is_at_head ? 1 : path->slots[1] - 1;
+    const cake__page_link_t link = cake__page_link(path->pages[1], slot);
+    cake__page_t *run = cake__page_is_run(link.child) ? NULL : cake__run_new(path->pool, link.child);
+    if (run == NULL)
+        return;
+    cake__page_set_link(path->pages[1], slot, (cake__page_link_t){run, link.count});
+    cake__page_retire(path->pool, link.child);
+}
+
+/* An entry at either end of the order starts a new leaf, so that lists and streams leave their pages full. */
 static int split_page(order_path_t *path, unsigned level, size_t slot, const cake__packed_t *entry)
 {
     cake__page_t *page = path->pages[level];
-    const size_t cut = choose_cut(path, level, slot);
+    const size_t cut = is_at_end(path, level, slot) ? slot : cake__page_middle(page);
     const bool goes_left = slot < cut || cut == 0;
+    if (path->pool->makes_runs && (cut == 0 || cut == page->count))
+        compact_neighbor(path, cut == 0);
     cake__page_t *halves[] = {make_half(path, page, 0, cut, goes_left ? entry->len : 0),
                               make_half(path, page, cut, page->count, goes_left ? 0 : entry->len)};
     int err = halves[0] == NULL || halves[1] == NULL ? CAKE_ENOMEM : 0;
@@ -273,12 +309,28 @@ static int split_page(order_path_t *path, unsigned level, size_t slot, const cak
     return err;
 }
 
+static bool grow_page(order_path_t *path, unsigned level, size_t slot, size_t room)
+{
+    const cake__page_t *root = path->order->root;
+    const uint16_t page_min = path->pool->page_min;
+    if (root->level > 0 && (root->level > 1 || root->count >= LONG_LEAVES) && is_at_end(path, level, slot))
+        path->pool->page_min = (uint16_t)cake__max_u64(page_min, 2 * (uint64_t)path->pages[0]->used);
+    const bool has_grown = replace_page(path, level, room);
+    path->pool->page_min = page_min;
+    return has_grown;
+}
+
 static int insert_entry(order_path_t *path, unsigned level, size_t slot, const cake__packed_t *entry)
 {
+    if (level == 0 && path->pool->makes_runs && (slot == 0 || slot == path->pages[0]->count) &&
+        cake__page_fills_run(path->pages[0], entry))
+        return split_page(path, level, slot, entry);
+    if (level == 0 && (path->inserted = cake__page_fill_hole(path->pool, path->pages[0], slot, entry)) != NULL)
+        return 0;
     if (!cake__page_has_room(path->pages[level], entry)) {
         if (cake__page_needs_split(path->pages[level], entry))
             return split_page(path, level, slot, entry);
-        if (!replace_page(path, level, entry->len))
+        if (!grow_page(path, level, slot, entry->len))
             return CAKE_ENOMEM;
     }
     place_entry(path, path->pages[level], slot, entry);
@@ -304,6 +356,7 @@ static int replace_entry(order_path_t *path, const cake__packed_t *entry, cake__
         cake__page_restore(leaf, path->slots[0], offset);
         return err;
     }
+    cake__page_note_hole(path->pool, leaf, offset);
     if (old != NULL)
         cake__entry_unpack(old_entry, old);
     cake__entry_retire_blobs(path->pool, old_entry);
@@ -348,7 +401,7 @@ static void remove_entry(order_path_t *path, unsigned level)
     for (;; level++) {
         cake__page_t *page = path->pages[level];
         cake__entry_retire_blobs(path->pool, cake__page_entry(page, path->slots[level]));
-        (void)cake__page_remove(page, path->slots[level]);
+        cake__page_note_hole(path->pool, page, cake__page_remove(page, path->slots[level]));
         if (page->count > 0) {
             if (page->block.size > cake__max_u64(path->pool->page_min, SHRINK_MIN) && page->used < page->block.size / 4)
                 (void)replace_page(path, level, 0);
@@ -383,13 +436,14 @@ int cake__order_take_leaf(cake__page_pool_t *pool, cake__order_t *order, size_t 
 {
     order_path_t path;
     cake__scored_t first;
+    uint8_t digit[CAKE__DIGIT_BYTES];
     size_t slot;
     const cake__page_t *leaf = find_leaf(order, rank, &slot);
     if (slot != 0 || leaf->count > most || leaf == order->root)
         return CAKE_ENOTFOUND;
     path.pool = pool;
     path.order = order;
-    cake__entry_unpack(cake__page_entry(leaf, 0), &first);
+    read_entry(leaf, 0, digit, &first);
     if (find_path(&path, 1, first.score, first.name) == CAKE_ENOMEM)
         return CAKE_ENOMEM;
     *taken = (cake__order_t){cake__page_link(path.pages[1], path.slots[1]).child, leaf->count};

@@ -3,8 +3,11 @@
  * An order is a B+ tree of slotted pages (page.h). It keeps its own copy of every entry, at a cost of 4 bytes in
  * addition to the name and the value. A small order is a single page of just the size that it needs.
  *
- * A change never overwrites the bytes of an entry. The slices that an order returns therefore stay valid until the
- * next call of cake__page_pool_collect, even if their entry is replaced or removed. A walk is invalid after a change.
+ * A change does not overwrite the bytes of an entry immediately. The slices that an order returns stay valid until the
+ * age of the pool changes, even if their entry is replaced or removed. A walk is invalid after a change.
+ *
+ * The names of list items are the exception, because runs (run.h) and flat lists do not store them in full. Only a walk
+ * returns such a name, which is valid until its next step. cake__order_at returns a name whose data is NULL instead.
  *
  * A copy of the struct is a snapshot of the order while the pool is shared, because pages are then copied on write.
  *
@@ -28,7 +31,7 @@ double cake__score_of(uint64_t sortable);
 /* Adds an entry, or replaces the entry that has the same score and name. Afterward, *entry points to the stored copy.
  * Unless `old` is NULL, it receives the replaced entry, or zeros. Returns 0, or CAKE_ENOMEM without a change. */
 int cake__order_put(cake__page_pool_t *pool, cake__order_t *order, cake__scored_t *entry, cake__scored_t *old);
-/* `old` may be NULL. Returns 0, CAKE_ENOTFOUND, or CAKE_ENOMEM, which is possible only while the pool is shared. */
+/* `old` may be NULL. Returns 0, CAKE_ENOTFOUND, or CAKE_ENOMEM, which requires a run or a shared pool. */
 int cake__order_remove(cake__page_pool_t *pool, cake__order_t *order, uint64_t score, cake_slice_t name,
                        cake__scored_t *old);
 /* Moves a whole leaf to the empty order *taken, if a leaf of at most `most` entries starts at this rank. Returns 0,
@@ -61,6 +64,7 @@ typedef struct cake__order_walk {
     size_t left;              /* So many entries are still to come. */
     bool is_descending;
     cake__scored_t entry;
+    uint8_t digit[CAKE__DIGIT_BYTES]; /* The name of the entry may be here. */
 } cake__order_walk_t;
 
 /* Starts a walk that skips some entries. A descending walk skips them at the end of the order. */

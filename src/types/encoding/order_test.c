@@ -182,6 +182,31 @@ static void a_list_fills_its_pages_and_shrinks_with_its_entries(void **state)
     cake__page_pool_collect(&trial.pool, SIZE_MAX);
 }
 
+/* Retired pages stay until the commit, so a script that repeats such a pair must not retire a large page each time. */
+static void a_push_and_a_pop_retire_little_at_any_length(void **state)
+{
+    order_trial_t trial = {.pool.packs_values = true, .pool.makes_runs = true};
+    const cake_alloc_t alloc = {resize_or_fail, &trial};
+    trial.pool.alloc = &alloc;
+    for (uint64_t i = 0; i < 5000; i++) {
+        uint8_t name[8];
+        size_t bytes = 0;
+        cake__store_be(name, i, sizeof name);
+        for (unsigned step = 0; step <= 200; step++) {
+            cake__scored_t entry = {0, cake__slice(name, sizeof name), cake__slice_str("sixteen letters.")};
+            assert_int_equal(step % 2 == 0 ? cake__order_put(&trial.pool, &trial.order, &entry, NULL)
+                                           : cake__order_remove(&trial.pool, &trial.order, 0, entry.name, NULL),
+                             0);
+        }
+        for (const cake__pooled_t *page = trial.pool.retired; page != NULL; page = page->next)
+            bytes += page->size;
+        assert_in_range(bytes, 0, 100 * CAKE__PAGE_BYTES / 3);
+        cake__page_pool_collect(&trial.pool, 0);
+    }
+    cake__order_clear(&trial.pool, &trial.order);
+    cake__page_pool_collect(&trial.pool, SIZE_MAX);
+}
+
 static size_t count_page_bytes(const cake__page_t *page)
 {
     size_t bytes = page->block.size;
@@ -237,6 +262,28 @@ static void names_with_long_common_prefixes_keep_their_order(void **state)
     cake__page_pool_collect(&trial.pool, SIZE_MAX);
 }
 
+static void replaced_values_fill_the_holes_of_earlier_ones(void **state)
+{
+    order_trial_t trial = {0};
+    const cake_alloc_t alloc = {resize_or_fail, &trial};
+    cake__scored_t old[2];
+    trial.pool = (cake__page_pool_t){&alloc, .page_min = 256};
+    for (uint64_t i = 0; i < 1000; i++) {
+        const cake__page_t *root = trial.order.root;
+        cake__scored_t entry = {0, cake__slice_str("name"), cake__slice(&i, sizeof i)};
+        assert_int_equal(cake__order_put(&trial.pool, &trial.order, &entry, NULL), 0);
+        assert_true(root == NULL || trial.order.root == root);
+        cake__page_pool_collect(&trial.pool, 0);
+    }
+    for (size_t i = 0; i < CAKE_COUNT_OF(old); i++) { /* The first value must survive until the age changes. */
+        cake__scored_t entry = {0, cake__slice_str("name"), cake__slice_str("too soon")};
+        assert_int_equal(cake__order_put(&trial.pool, &trial.order, &entry, &old[i]), 0);
+    }
+    assert_memory_equal(old[0].value.data, &(uint64_t){999}, sizeof(uint64_t));
+    cake__order_clear(&trial.pool, &trial.order);
+    cake__page_pool_collect(&trial.pool, SIZE_MAX);
+}
+
 static void scores_sort_as_numbers(void **state)
 {
     static const double scores[] = {-INFINITY, -1e300, -2, -1.5, -1e-300, 0, 1e-300, 1, 1.5, 1e300, INFINITY};
@@ -258,8 +305,10 @@ int main(void)
         cmocka_unit_test(an_order_and_its_snapshots_behave_like_sorted_arrays),
         cmocka_unit_test(a_failed_allocation_changes_nothing),
         cmocka_unit_test(a_list_fills_its_pages_and_shrinks_with_its_entries),
+        cmocka_unit_test(a_push_and_a_pop_retire_little_at_any_length),
         cmocka_unit_test(packed_values_of_any_length_fill_their_pages),
         cmocka_unit_test(names_with_long_common_prefixes_keep_their_order),
+        cmocka_unit_test(replaced_values_fill_the_holes_of_earlier_ones),
         cmocka_unit_test(scores_sort_as_numbers),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -12,7 +12,6 @@
 
 #define ENTRIES_PER_FREE 32u /* Visiting this many entries takes about as long as freeing one block. */
 #define ENTRIES_MIN      24u /* A full page has about this many entries or more, so its unused end is small. */
-#define PAGE_BYTES_MAX   14336u /* jemalloc adds 4 KiB to each larger block. */
 
 static cake__pooled_t *load_blob(const uint8_t *at)
 {
@@ -23,16 +22,17 @@ static cake__pooled_t *load_blob(const uint8_t *at)
 
 static cake_slice_t bytes_of(const cake__pooled_t *blob)
 {
-    return cake__slice(blob + 1, blob->size);
+    return cake__slice(blob + 1, blob->size - sizeof *blob);
 }
 
 /* Writes the address of a new blob with these bytes. Returns false if there is no memory. */
 static bool store_blob(const cake__page_pool_t *pool, cake_slice_t bytes, uint8_t *at)
 {
-    cake__pooled_t *blob = bytes.len > UINT32_MAX ? NULL : cake__malloc(pool->alloc, sizeof *blob + bytes.len);
+    const size_t size = sizeof(cake__pooled_t) + bytes.len;
+    cake__pooled_t *blob = size > UINT32_MAX ? NULL : cake__page_pool_new(pool, size);
     if (blob == NULL)
         return false;
-    *blob = (cake__pooled_t){NULL, pool->epoch, (uint32_t)bytes.len};
+    *blob = (cake__pooled_t){NULL, pool->epoch, (uint32_t)size};
     memcpy(blob + 1, bytes.data, bytes.len);
     memcpy(at, (const void *)&blob, sizeof(void *));
     return true;
@@ -200,6 +200,16 @@ void cake__entry_retire_blobs(cake__page_pool_t *pool, const uint8_t *packed)
         retire_block(pool, load_blob(packed + name_offset(packed)));
 }
 
+bool cake__entry_has_blob(const uint8_t *packed)
+{
+    return value_code(flags_of(packed)) == CAKE__BLOB_LENGTH || name_code(flags_of(packed)) == CAKE__BLOB_LENGTH;
+}
+
+size_t cake__entry_value_bytes(size_t len)
+{
+    return (len < MEDIUM_CODE ? 1 : 2) * sizeof(uint16_t) + len;
+}
+
 /* The first *common bytes of the names are known to be equal, and the function raises that number. Comparing eight
  * bytes at a time is faster than a call of memcmp for the usual short names. */
 static inline int compare_names(cake_slice_t left, cake_slice_t right, size_t *common)
@@ -267,7 +277,7 @@ static size_t limit_for(size_t bytes, size_t count)
 {
     if (bytes * ENTRIES_MIN <= count * CAKE__PAGE_BYTES)
         return CAKE__PAGE_BYTES;
-    return cake__size_class((size_t)cake__min_u64(bytes * ENTRIES_MIN / count, PAGE_BYTES_MAX));
+    return cake__size_class((size_t)cake__min_u64(bytes * ENTRIES_MIN / count, CAKE__SMALL_BLOCK_MAX));
 }
 
 /* A page that is more than seven eighths full would soon be copied again. */
@@ -275,6 +285,17 @@ bool cake__page_needs_split(const cake__page_t *page, const cake__packed_t *entr
 {
     const size_t bytes = page->used + SLOT_BYTES + entry->len;
     return bytes > limit_for(bytes, page->count + 1u) / 8 * 7;
+}
+
+/* A run is a little smaller than its leaf, so the run of a full leaf could waste most of a size step.
+ * The estimate leaves out the slots, names and lengths, and adds two bytes for the end of each value. */
+bool cake__page_fills_run(const cake__page_t *page, const cake__packed_t *entry)
+{
+    const size_t count = page->count + 1u, bytes = page->used + SLOT_BYTES + entry->len, size = page->block.size;
+    const size_t saved = CAKE__DIGIT_BYTES + (value_code(flags_of(entry->bytes)) == MEDIUM_CODE ? 2 : 1) * SLOT_BYTES;
+    const size_t smaller_class = size - cake__size_step(size);
+    return bytes + CAKE__DIGIT_BYTES + SLOT_BYTES > smaller_class + count * saved && size >= limit_for(bytes, count) &&
+           page->count > 1;
 }
 
 size_t cake__page_middle(const cake__page_t *page)
@@ -301,6 +322,18 @@ const uint8_t *cake__page_insert(cake__page_t *page, size_t slot, const cake__pa
     return memcpy((uint8_t *)page + page->heap, entry->bytes, entry->len);
 }
 
+const uint8_t *cake__page_fill_hole(const cake__page_pool_t *pool, cake__page_t *page, size_t slot,
+                                    const cake__packed_t *entry)
+{
+    uint8_t *hole = (uint8_t *)page + page->hole;
+    if (page->hole == 0 || page->hole_age == pool->age || entry_bytes(hole) < entry->len ||
+        HEADER_BYTES + (page->count + 1u) * SLOT_BYTES > page->heap)
+        return NULL;
+    insert_slot(page, slot, page->hole, entry->len);
+    page->hole = 0;
+    return memcpy(hole, entry->bytes, entry->len);
+}
+
 uint16_t cake__page_remove(cake__page_t *page, size_t slot)
 {
     const uint16_t offset = page->slots[slot];
@@ -322,8 +355,8 @@ cake__page_t *cake__page_new(cake__page_pool_t *pool, unsigned level, size_t byt
     const uint64_t wanted = cake__max_u64(needed + needed / 8, cake__max_u64(pool->page_min, 64));
     const size_t size =
         cake__size_class((size_t)cake__max_u64(needed, cake__min_u64(wanted, limit_for(needed, count))));
-    CAKE_ASSERT(size <= PAGE_BYTES_MAX);
-    cake__page_t *page = cake__malloc(pool->alloc, size);
+    CAKE_ASSERT(size <= CAKE__SMALL_BLOCK_MAX);
+    cake__page_t *page = cake__page_pool_new(pool, size);
     if (page != NULL)
         *page = (cake__page_t){{NULL, pool->epoch, (uint32_t)size},
                                .heap = (uint16_t)size,
@@ -384,10 +417,13 @@ static bool clone_blobs(cake__page_pool_t *pool, uint8_t *entry)
 /* The clone counts only the entries that it already owns, so the pool can take it apart after a failure. */
 cake__page_t *cake__page_clone(cake__page_pool_t *pool, const cake__page_t *page)
 {
-    cake__page_t *clone = cake__memdup(pool->alloc, page, page->block.size);
+    cake__page_t *clone = cake__page_pool_new(pool, page->block.size);
     if (clone == NULL)
         return NULL;
+    memcpy(clone, page, page->block.size);
     clone->block.epoch = pool->epoch;
+    if (cake__page_is_run(page))
+        return clone;
     for (clone->count = 0; clone->count < page->count; clone->count++) {
         uint8_t *entry = (uint8_t *)clone + clone->slots[clone->count];
         if (!clone_blobs(pool, entry))
@@ -410,14 +446,19 @@ cake__page_t *cake__page_clone(cake__page_pool_t *pool, const cake__page_t *page
 /* Frees the pages and blobs of a list, and returns the rest of the budget. */
 static size_t free_pages(const cake__page_pool_t *pool, cake__pooled_t **list, size_t budget)
 {
-    for (; budget > 0 && *list != NULL; budget--)
-        cake__free(pool->alloc, pop_block(list));
+    for (; budget > 0 && *list != NULL; budget--) {
+        cake__pooled_t *block = pop_block(list);
+        if (pool->cells != NULL)
+            cake__cells_free(pool->cells, block, block->size);
+        else
+            cake__free(pool->alloc, block);
+    }
     return budget;
 }
 
 static void take_apart(cake__page_pool_t *pool, cake__page_t *page)
 {
-    for (size_t slot = 0; slot < page->count; slot++) {
+    for (size_t slot = 0; !cake__page_is_run(page) && slot < page->count; slot++) {
         cake__entry_retire_blobs(pool, cake__page_entry(page, slot));
         if (page->level > 0)
             cake__page_drop(pool, cake__page_link(page, slot).child);
@@ -428,6 +469,7 @@ static void take_apart(cake__page_pool_t *pool, cake__page_t *page)
 size_t cake__page_pool_collect(cake__page_pool_t *pool, size_t budget)
 {
     cake__page_hold_t *hold = pool->hold;
+    pool->age++;
     pool->part = CAKE__NO_PART;
     (void)free_pages(pool, &pool->retired, SIZE_MAX);
     if (hold != NULL && hold->count > 0) {

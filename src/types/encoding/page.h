@@ -3,23 +3,27 @@
  *      page      header | slot, slot, ... ──▶     free space     ◀── ..., entry, entry
  *      entry     u16 lengths and flags | value | name | u64 score, unless it is 0 | u64 expiry time, unless it is 0
  *
- * The slots are the offsets of the entries, in sorted order. Removing an entry removes only its slot, and the space is
- * reclaimed when the page is copied. A long name or value is a pointer to a *blob*. If the pool *packs* values, a value
- * of medium length stays in the page instead, after a u16 with its length. In a branch, the value of an entry is a link
- * to a child, and the key is at most the least key of that child. The first key of a branch is ignored. */
+ * The slots are the offsets of the entries, in sorted order. Removing an entry removes only its slot, and leaves a
+ * *hole*. A later entry can fill the latest hole, and the others are reclaimed when the page is copied.
+ *
+ * A long name or value is a pointer to a *blob*. If the pool *packs* values, a value of medium length stays in the page
+ * instead, after a u16 with its length. In a branch, the value of an entry is a link to a child, and the key is at most
+ * the least key of that child. The first key of a branch is ignored. */
 #ifndef CAKE_TYPES_PAGE_H
 #define CAKE_TYPES_PAGE_H
 
 #include <stdatomic.h>
 
-#include "base/base.h"
+#include "types/encoding/cells.h"
 
 #define CAKE__PAGE_BYTES       4096u /* A page grows to this size, or further if its entries are long. */
-#define CAKE__BLOB_LENGTH      127u /* A name or value of at least this length is stored in a blob, unless it is packed. */
+#define CAKE__BLOB_LENGTH      127u  /* A name or an unpacked value of at least this length is stored in a blob. */
 #define CAKE__PACKED_VALUE_MAX 2048u
+#define CAKE__DIGIT_BYTES      sizeof(uint64_t) /* The name of a pushed list item is one big-endian *digit*. */
 #define CAKE__SNAPSHOT_PARTS   64u
 #define CAKE__NO_PART          CAKE__SNAPSHOT_PARTS
-#define CAKE__PACKED_BYTES     (2 * sizeof(uint16_t) + CAKE__PACKED_VALUE_MAX + CAKE__BLOB_LENGTH + 2 * sizeof(uint64_t))
+
+#define CAKE__PACKED_BYTES (2 * sizeof(uint16_t) + CAKE__PACKED_VALUE_MAX + CAKE__BLOB_LENGTH + 2 * sizeof(uint64_t))
 
 /* Entries sort by score, and then by name. */
 typedef struct cake__scored {
@@ -33,15 +37,17 @@ typedef struct cake__scored {
 typedef struct cake__pooled {
     struct cake__pooled *next; /* This member links the block into one of the lists of the pool. */
     uint32_t epoch;
-    uint32_t size; /* This is the size of a whole page, or the length of the bytes that follow in a blob. */
+    uint32_t size; /* The size includes this struct. */
 } cake__pooled_t;
 
 typedef struct cake__page {
     cake__pooled_t block;
-    uint16_t heap; /* The entries begin at this offset. */
+    uint16_t heap; /* The entries begin at this offset. It is 0 in a run (run.h). */
     uint16_t used; /* A copy of the page needs this many bytes. */
     uint16_t count;
-    uint16_t level; /* This is 0 in a leaf. */
+    uint16_t level;    /* This is 0 in a leaf. */
+    uint16_t hole;     /* This is the offset of the latest hole, or 0. */
+    uint16_t hole_age; /* The pool had this age when the hole appeared. */
     uint16_t slots[];
 } cake__page_t;
 
@@ -67,8 +73,11 @@ typedef struct cake__page_hold {
 
 typedef struct cake__page_pool {
     const cake_alloc_t *alloc;
-    uint16_t page_min; /* A short-lived order saves copies if its pages start at this size. */
-    bool packs_values; /* New values of up to CAKE__PACKED_VALUE_MAX bytes are stored in their pages. */
+    cake__cells_t *cells; /* Unless this is NULL, the pages and blobs come from here. */
+    uint16_t age;         /* Slices of removed entries are valid until this number changes. */
+    uint16_t page_min;    /* A short-lived order saves copies if its pages start at this size. */
+    bool packs_values;    /* New values of up to CAKE__PACKED_VALUE_MAX bytes are stored in their pages. */
+    bool makes_runs;      /* The order is a list, whose inner leaves become runs (run.h). */
     uint32_t epoch;
     cake__page_hold_t *hold; /* This is NULL if the pool never has a snapshot. */
     unsigned part;           /* The order that is being changed belongs to this part, or to CAKE__NO_PART. */
@@ -86,17 +95,15 @@ static inline bool cake__page_pool_shares(const cake__page_pool_t *pool, uint32_
     return epoch != pool->epoch && cake__page_hold_covers(pool->hold, pool->part);
 }
 
-/* Returns the size of a block in the usual allocators. Above 128 bytes, they have four sizes per power of two. */
-static inline size_t cake__size_class(size_t bytes)
+static inline void *cake__page_pool_new(const cake__page_pool_t *pool, size_t size)
 {
-    const size_t step = bytes <= 128 ? 16 : (size_t)1 << (63 - __builtin_clzll(bytes - 1) - 2);
-    return (bytes + step - 1) & ~(step - 1);
+    return pool->cells != NULL ? cake__cells_new(pool->cells, size) : cake__malloc(pool->alloc, size);
 }
 
-/* Frees all retired pages, and about `budget` other pages and blobs. Returns the rest of the budget. */
+/* Raises the age, and frees all retired pages and about `budget` other blocks. Returns the rest of the budget. */
 size_t cake__page_pool_collect(cake__page_pool_t *pool, size_t budget);
 
-/* The remaining functions are for order.c. */
+/* The remaining functions are for order.c and run.c. */
 
 /* Returns an empty page with room for `count` entries that have this many bytes together, or NULL. */
 cake__page_t *cake__page_new(cake__page_pool_t *pool, unsigned level, size_t bytes, size_t count);
@@ -114,6 +121,14 @@ void cake__page_drop(cake__page_pool_t *pool, cake__page_t *page);
 bool cake__entry_pack(cake__page_pool_t *pool, const cake__scored_t *entry, cake__packed_t *out);
 void cake__entry_unpack(const uint8_t *packed, cake__scored_t *out);
 void cake__entry_retire_blobs(cake__page_pool_t *pool, const uint8_t *packed);
+bool cake__entry_has_blob(const uint8_t *packed);
+/* Returns the size of an entry that has only a packed value of this length. */
+size_t cake__entry_value_bytes(size_t len);
+
+static inline bool cake__page_is_run(const cake__page_t *page)
+{
+    return page->heap == 0;
+}
 
 static inline const uint8_t *cake__page_entry(const cake__page_t *page, size_t slot)
 {
@@ -156,10 +171,22 @@ typedef struct cake__search {
 bool cake__page_search(const cake__page_t *page, cake__search_t *search, size_t *slot);
 /* Returns whether a copy of the page would be too full for this further entry. */
 bool cake__page_needs_split(const cake__page_t *page, const cake__packed_t *entry);
+/* Returns whether a leaf of a list should leave the further entry to a new leaf, although it may have room. */
+bool cake__page_fills_run(const cake__page_t *page, const cake__packed_t *entry);
 /* Returns the slot at which the page splits into two parts of about the same size. Neither part is empty. */
 size_t cake__page_middle(const cake__page_t *page);
 /* The page must have room. Returns the stored entry. */
 const uint8_t *cake__page_insert(cake__page_t *page, size_t slot, const cake__packed_t *entry);
+/* Works like cake__page_insert, but uses the hole. Returns NULL if the hole is too small or too new. */
+const uint8_t *cake__page_fill_hole(const cake__page_pool_t *pool, cake__page_t *page, size_t slot,
+                                    const cake__packed_t *entry);
+
+static inline void cake__page_note_hole(const cake__page_pool_t *pool, cake__page_t *page, uint16_t offset)
+{
+    page->hole = offset;
+    page->hole_age = pool->age;
+}
+
 /* Returns the offset of the removed entry, which cake__page_restore accepts. */
 uint16_t cake__page_remove(cake__page_t *page, size_t slot);
 void cake__page_restore(cake__page_t *page, size_t slot, uint16_t offset);

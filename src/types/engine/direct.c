@@ -467,8 +467,9 @@ void cake__direct_trim(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key
         cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_DELETE, .key = key});
     } else if (!txn->direct->has_ranges) {
         for (; count > 0 && txn->err == 0; count--) {
-            const cake_slice_t name = cake__order_at(cake__direct_order(txn, kind, key), first).name;
-            cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_REMOVE, .key = key, .name = name});
+            cake__order_walk_t walk = cake__order_from(cake__direct_order(txn, kind, key), first, false);
+            if (cake__order_next(&walk) != NULL)
+                cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_REMOVE, .key = key, .name = walk.entry.name});
         }
     } else if (spend_unlogged(txn, operations)) {
         cake__direct_change(

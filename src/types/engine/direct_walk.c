@@ -58,8 +58,8 @@ static cake__order_t members_of(cake__txn_t *txn, cake__key_kind_t kind, cake_sl
 static cake__order_walk_t walk_after(const cake__order_t *order, cake_slice_t name, bool is_prefix)
 {
     size_t rank = cake__name_rank(order, name);
-    for (; rank < order->count; rank++) {
-        const cake_slice_t next = cake__order_at(order, rank).name;
+    for (cake__order_walk_t walk = cake__order_from(order, rank, false); walk.left > 0; rank++) {
+        const cake_slice_t next = cake__order_next(&walk)->name;
         if (!(is_prefix ? cake__slice_has_prefix(next, name) : cake__slice_equal(next, name)))
             break;
     }
@@ -88,6 +88,7 @@ void cake__direct_walk_members(cake__txn_t *txn, cake__key_kind_t kind, cake_sli
     const size_t most = is_flat || range.most == 0 ? SIZE_MAX : range.most;
     cursor->left = left - cake__min_u64(left, most);
     cake_slice_t last = cake__slice("", 0);
+    uint8_t digit[CAKE__DIGIT_BYTES];
     const cake__scored_t *entry = NULL;
     for (size_t count = 0, bytes = 0; cake__direct_spend(txn, 1) && (entry = cake__order_next(&walk)) != NULL;
          count++) {
@@ -96,6 +97,8 @@ void cake__direct_walk_members(cake__txn_t *txn, cake__key_kind_t kind, cake_sli
             can_end_between(last, entry->name))
             break;
         last = entry->name;
+        if (last.data == walk.digit)
+            last.data = memcpy(digit, walk.digit, sizeof digit);
         bytes += sizeof *entry + entry->name.len + entry->value.len;
         if (!fn(arg, &(cake__element_t){.name = entry->name, .value = entry->value, .expires_ms = entry->expires_ms}) ||
             txn->err != 0)

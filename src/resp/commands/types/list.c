@@ -13,10 +13,10 @@
 #include "resp/commands/types/collections.h"
 #include "types/engine/direct.h"
 
-#define MIDDLE       (UINT64_C(1) << 63)
+#define MIDDLE       CAKE__MIDDLE_DIGIT
 #define TICKS_PER_MS 4096u
 #define BULK_PUSH    16u
-#define DIGIT_BYTES  sizeof(uint64_t)
+#define DIGIT_BYTES  CAKE__DIGIT_BYTES
 #define INSERT_STEP  (UINT64_C(1) << 32)
 
 enum { AT_HEAD = 1, IF_EXISTS = 2 }; /* The variant of a push combines these bits. */
@@ -31,10 +31,11 @@ static const cake__order_t *order_of(cake__resp_call_t *call, cake_slice_t key)
     return cake__elements_order(call->txn, CAKE__KEY_LIST, key);
 }
 
-/* Returns an empty slice if the list has no such item. */
-static cake_slice_t sort_key_at(const cake__order_t *order, size_t index)
+/* Returns an empty slice if the list has no such item. The result may point into *walk. */
+static cake_slice_t sort_key_at(const cake__order_t *order, size_t index, cake__order_walk_t *walk)
 {
-    return index < order->count ? cake__order_at(order, index).name : cake__slice("", 0);
+    *walk = cake__order_from(order, index, false);
+    return cake__order_next(walk) != NULL ? walk->entry.name : cake__slice("", 0);
 }
 
 /* ---- Pushes and pops --------------------------------------------------------------------------------------------- */
@@ -50,7 +51,8 @@ size_t cake__list_add(cake__resp_call_t *call, cake_slice_t key, const cake_slic
 {
     uint8_t sort_key[2 * sizeof(uint64_t)];
     const cake__order_t *order = order_of(call, key);
-    const cake_slice_t end = sort_key_at(order, in_front ? 0 : order->count - 1);
+    cake__order_walk_t walk;
+    const cake_slice_t end = sort_key_at(order, in_front ? 0 : order->count - 1, &walk);
     const size_t key_len = call->db.has_dataset ? DIGIT_BYTES : sizeof sort_key;
     uint64_t ticks = call->db.has_dataset ? 0 : call->txn->now_ms * TICKS_PER_MS;
     uint64_t at = end.len >= sizeof at ? cake__load_be(end.data, sizeof at) : MIDDLE;
@@ -191,7 +193,9 @@ static void run_lset(cake__resp_call_t *call)
         (void)cake__reject(call, "ERR index out of range");
         return;
     }
-    cake__element_put(call->txn, CAKE__KEY_LIST, call->argv[1], sort_key_at(order, span.first), call->argv[3], 0);
+    cake__order_walk_t walk;
+    cake__element_put(call->txn, CAKE__KEY_LIST, call->argv[1], sort_key_at(order, span.first, &walk), call->argv[3],
+                      0);
     cake__notify_change(call, CAKE__KEY_LIST, "lset", call->argv[1]);
     cake__reply_status(&call->reply, "OK");
 }
@@ -336,11 +340,13 @@ static void insert(cake__resp_call_t *call, const cake__order_t *order, size_t i
         (void)cake__list_add(call, call->argv[1], &call->argv[4], 1, index == 0);
         return;
     }
+    cake__order_walk_t walks[2];
+    const cake_slice_t low = sort_key_at(order, index - 1, &walks[0]), high = sort_key_at(order, index, &walks[1]);
     cake__buf_init(&sort_key, call->txn->alloc);
     if (call->db.has_dataset) {
-        put_digits_between(sort_key_at(order, index - 1), sort_key_at(order, index), &sort_key);
+        put_digits_between(low, high, &sort_key);
     } else {
-        put_between(sort_key_at(order, index - 1), sort_key_at(order, index), &sort_key);
+        put_between(low, high, &sort_key);
         cake__store_be(tag, random_tag(call), sizeof tag);
         cake__put_bytes(&sort_key, tag, sizeof tag);
     }
