@@ -9,6 +9,7 @@
 #define IDLE_ROWS      2u   /* Erasing writes a row too, so a log of this length is left alone. */
 #define GROUP_BYTES    256u /* This is an estimate for the size of a member record. */
 #define CHECK_BYTES    (1u << 20)
+#define LOOP_ROW_BYTES (256u << 10)
 #define COPY_BYTES     (1u << 20)  /* A longer log is shortened by a snapshot, if possible, instead of being copied. */
 #define COPY_BYTES_MAX (96u << 20) /* A longer log is never copied. */
 
@@ -376,12 +377,19 @@ static void on_row_written(void *arg)
     groups->stats.wal_failures++;
 }
 
+/* The in-memory backend stores a row of a usual size in less time than waking the lane takes. */
 static void submit_row(cake_groups_t *groups)
 {
     cake__wal_t *wal = groups->wal;
     wal->state = CAKE__WAL_WRITING;
-    wal->work = (cake_work_t){.run = write_row, .done = on_row_written, .arg = groups};
     groups->pending++;
+    if (cake__memory_can_peek(wal->storage) && wal->row.len < LOOP_ROW_BYTES && wal->erase_count == 0) {
+        write_row(groups);
+        wal->written = CAKE_TIMER_INIT(on_row_written, groups);
+        cake__timer_arm_ms(groups->env, &wal->written, 0);
+        return;
+    }
+    wal->work = (cake_work_t){.run = write_row, .done = on_row_written, .arg = groups};
     groups->env->ops->lane_submit(wal->lane, &wal->work);
 }
 

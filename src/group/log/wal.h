@@ -80,6 +80,7 @@ typedef struct cake__wal {
     cake__wal_state_t state;
     cake__list_t writing;
     cake_work_t work;
+    cake_timer_t written; /* This timer ends a write that has needed no lane. */
     cake__buf_t row;
     size_t erase_count;
     bool is_new_identity; /* The row is the first one of its storage ID. */
