@@ -29,6 +29,7 @@ typedef struct queue {
     uint64_t doubts;   /* The queue has had this many doubts. */
     uint64_t resolved; /* An attempt has found nothing after the doubt with this number. */
     uint64_t probes;   /* While a doubt is open, the next round wakes at least this many waiters. */
+    bool is_expecting;
 
     uint64_t rank;     /* The node defers the elements for this many attempts of other nodes. */
     uint64_t deferred; /* This many tokens are issued at due_ns. */
@@ -74,7 +75,7 @@ static bool is_in_doubt(const queue_t *queue)
 
 static void schedule(cake__waiters_t *waiters, queue_t *queue)
 {
-    if ((queue->arrived > 0 || queue->spent < queue->issued || is_in_doubt(queue)) &&
+    if ((queue->arrived > 0 || queue->spent < queue->issued || is_in_doubt(queue) || queue->is_expecting) &&
         !cake__list_is_linked(&queue->ready_link))
         cake__list_push_back(&waiters->ready, &queue->ready_link);
 }
@@ -152,6 +153,11 @@ static queue_t *find_queue(awaited_key_t *key, unsigned db, const cake__wait_t *
             return queue;
     }
     return NULL;
+}
+
+cake_slice_t cake__awaited_key(const cake__waiters_t *waiters, cake_slice_t key)
+{
+    return ((const awaited_key_t *)cake__map_get(&waiters->by_name, key))->name;
 }
 
 bool cake__waiters_precede(const cake__waiters_t *waiters, unsigned db, const cake__wait_t *wait)
@@ -252,6 +258,23 @@ void cake__waiters_signal(cake__waiters_t *waiters, const cake__signal_t *signal
         signal_key(waiters, key, 1u << signal->db, signal);
 }
 
+/* The waiters of another node may rank first, and must then get the element. */
+void cake__waiters_expect(cake__waiters_t *waiters, unsigned db, cake_slice_t name)
+{
+    awaited_key_t *key = cake__map_get(&waiters->by_name, name);
+    if (key == NULL)
+        return;
+    CAKE_LIST_FOR_EACH(link, &key->queues)
+    {
+        queue_t *queue = queue_at(link);
+        if (queue->db != db || queue->is_broadcast || queue->rank > 0 || queue->deferred > 0 ||
+            place_at(queue->places.next)->waiter->state != CAKE__WAITER_ASLEEP)
+            continue;
+        waiters->needs_early_dispatch = queue->is_expecting = true;
+        schedule(waiters, queue);
+    }
+}
+
 void cake__waiters_doubt_all(cake__waiters_t *waiters, uint32_t dbs)
 {
     CAKE_LIST_FOR_EACH(link, &waiters->keys)
@@ -294,8 +317,9 @@ static void issue_or_defer(cake__waiters_t *waiters, queue_t *queue, uint64_t no
 
 static void run_round(cake__waiters_t *waiters, queue_t *queue)
 {
-    const uint64_t least = is_in_doubt(queue) ? queue->probes : 0;
+    const uint64_t least = is_in_doubt(queue) ? queue->probes : queue->is_expecting;
     uint64_t count = 0, round_path = 0;
+    queue->is_expecting = false;
     for (cake__list_t *link = queue->places.next;
          link != &queue->places && (queue->spent < queue->issued || count < least); link = link->next) {
         place_t *place = place_at(link);
@@ -313,9 +337,10 @@ static void run_round(cake__waiters_t *waiters, queue_t *queue)
             continue;
         place->tokens = cake__min_u64(queue->issued - queue->spent, waiter->appetite);
         queue->spent += place->tokens;
+        waiter->is_early = place->tokens == 0 && !is_in_doubt(queue);
         wake(waiters, waiter);
     }
-    if (least > 0 && count >= least)
+    if (is_in_doubt(queue) && count >= least)
         queue->probes *= 2;
 }
 
@@ -359,6 +384,7 @@ uint64_t cake__waiters_dispatch(cake__waiters_t *waiters, uint64_t now_ns)
 {
     queue_t *queue;
     waiters->round++;
+    waiters->needs_early_dispatch = false;
     while ((queue = first_deferring(waiters)) != NULL && queue->due_ns <= now_ns) {
         cake__list_remove(&queue->deferring_link);
         queue->issued += queue->deferred;
@@ -426,6 +452,8 @@ void cake__waiter_sleep(cake__waiters_t *waiters, cake__waiter_t *waiter)
     if (waiter->state == CAKE__WAITER_IDLE)
         return;
     waiter->state = CAKE__WAITER_ASLEEP;
+    waiters->needs_early_dispatch |= waiter->is_early;
+    waiter->is_early = false;
     for (place_t *place = waiter->places; place < waiter->places + waiter->place_count; place++) {
         queue_t *queue = place->queue;
         if (queue->is_broadcast) {
@@ -460,13 +488,17 @@ void cake__waiter_leave(cake__waiters_t *waiters, cake__waiter_t *waiter, cake_s
         return;
     for (place_t *place = waiter->places; place < waiter->places + waiter->place_count; place++) {
         queue_t *queue = place->queue;
-        if (cake__reply_has_elements(reply, queue->kind, waiter->place_count, queue->key->name))
+        if (cake__reply_has_elements(reply, queue->kind, waiter->place_count, queue->key->name)) {
+            const bool is_certain = queue->kind != CAKE__KEY_STREAM || waiter->place_count == 1;
+            queue->spent += is_certain && place->tokens == 0 && !queue->is_broadcast && queue->spent < queue->issued;
             place->tokens = 0;
+        }
         return_tokens(waiters, place);
         cake__list_remove(&place->link);
         if (cake__list_is_empty(&queue->places))
             free_queue(waiters, queue);
     }
+    waiters->needs_early_dispatch |= waiter->is_early;
     cake__list_remove(&waiter->stall_link);
     cake__free(waiters->alloc, waiter->places);
     cake__waiter_init(waiter);

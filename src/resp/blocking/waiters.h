@@ -14,6 +14,9 @@
  * of elements is unknown, such as RENAME, raises a *doubt*. The queue then wakes 1, 2, 4, ... waiters until an attempt
  * finds nothing.
  *
+ * A queue that *expects* a push wakes its first waiter without a token, so that the push and the pop share one commit.
+ * If that attempt takes an element, it uses up a token that has arrived meanwhile.
+ *
  * A queue wakes its waiters in *rounds*. A round hands out all tokens, but cannot pass a waiter of an earlier round,
  * which may find nothing and must then receive the next element. XREAD takes nothing away, so its queue wakes everyone.
  *
@@ -45,6 +48,7 @@ typedef struct cake__waiter {
     size_t place_count;
     uint64_t appetite; /* An attempt takes at most this many elements from a key. */
     uint64_t round;    /* The waiter was last woken in this round. */
+    bool is_early;     /* That round has woken the waiter for an expected push, whose token has yet to arrive. */
     cake__list_t stall_link;
     /* Returns the path of the next attempt. The caller may set the function after joining. The default path is 0. */
     uint64_t (*find_path)(struct cake__waiter *waiter);
@@ -58,6 +62,7 @@ typedef struct cake__waiters {
     cake__list_t ready;     /* These queues may be able to start a round. */
     cake__list_t deferring; /* These queues have deferred tokens. The first queue is due first. */
     cake__list_t stalling;  /* These waiters have to return their tokens. The list belongs to the event loop thread. */
+    bool needs_early_dispatch; /* An early attempt is due or has ended, so no other command may run first. */
     uint64_t round;
     uint64_t wakeups; /* The callback has been called this many times. */
 } cake__waiters_t;
@@ -94,6 +99,8 @@ static inline bool cake__is_key_awaited(const cake__waiters_t *waiters, cake_sli
     return cake__waiters_exist(waiters) && cake__map_get(&waiters->by_name, key) != NULL;
 }
 
+/* Returns a copy of an awaited key, which is valid until a waiter leaves. */
+cake_slice_t cake__awaited_key(const cake__waiters_t *waiters, cake_slice_t key);
 /* Returns whether every queue of a new command ends with a sleeping waiter. The command must then not take an element
  * in its first attempt. Nobody sleeps while elements outnumber waiters, so a backlog costs no further attempts. */
 bool cake__waiters_precede(const cake__waiters_t *waiters, unsigned db, const cake__wait_t *wait);
@@ -103,6 +110,8 @@ size_t cake__waiters_count_group_keys(const cake__waiters_t *waiters);
 /* ---- Changes ----------------------------------------------------------------------------------------------------- */
 
 void cake__waiters_signal(cake__waiters_t *waiters, const cake__signal_t *signal);
+/* Announces a push that will run before any later attempt. */
+void cake__waiters_expect(cake__waiters_t *waiters, unsigned db, cake_slice_t key);
 /* Treats all keys of the databases in the mask as replaced. */
 void cake__waiters_doubt_all(cake__waiters_t *waiters, uint32_t dbs);
 

@@ -171,6 +171,8 @@ static void take_random_step(model_t *model, cake__random_t *random)
         cake__waiter_set_ranks(&worker->waiter, cake__slice_str("\2\1"));
     else if (choice == 5 && worker->stage == SLEEPING)
         worker->is_stuck = count == 1;
+    else if (choice == 6)
+        cake__waiters_expect(&model->waiters, 0, keys[key]);
     else if (choice < 10)
         signal_change(model);
     else if (choice < 15)

@@ -106,6 +106,20 @@ static void assert_serves(shop_t *shop, const char *commands, const char *patter
 
 /* ---- How many clients wake --------------------------------------------------------------------------------------- */
 
+static void a_push_and_its_pop_share_a_log_entry(void **state)
+{
+    shop_t *shop = *state;
+    const cake__raft_log_t *log = &server_on(&shop->base, 1)->consistent.home.executor.group->replica->raft.log;
+    add_workers(shop, 1, 3, "BLPOP q 0");
+    add_workers(shop, 1, 2, "BLPOP other 0");
+    const uint64_t last = log->last;
+    assert_wakes(shop, "RPUSH q a", 1, "x....");
+    assert_wakes(shop, "MULTI\r\nSADD queues q\r\nRPUSH q a\r\nEXEC", 1, ".x...");
+    assert_int_equal(log->last, last + 2);
+    assert_serves(shop, "MULTI\r\nRPUSH other a\r\nLPOP other\r\nEXEC", ".....");
+    assert_serves(shop, "RPUSH other a b", "...xx");
+}
+
 static void a_push_wakes_one_client_for_each_element(void **state)
 {
     add_workers(*state, 2, 6, "BRPOP jobs 0");
@@ -474,6 +488,7 @@ static void a_client_that_does_not_read_passes_its_element_on(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        IN_SHOP(a_push_and_its_pop_share_a_log_entry),
         IN_SHOP(a_push_wakes_one_client_for_each_element),
         IN_SHOP(idle_clients_are_never_woken),
         IN_SHOP(sorted_sets_and_counts_wake_as_many_as_they_serve),

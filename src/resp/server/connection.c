@@ -124,7 +124,8 @@ void cake__client_pushed(cake__resp_client_t *client)
     cake__client_resume(client);
 }
 
-/* An idle client usually has no further replies, and then only its memory changes when a write ends. */
+/* Returns whether the end of a write may let the client continue. An idle client without further replies only uses
+ * less memory. */
 static bool has_waited_for_write(const cake__resp_client_t *client)
 {
     const cake__session_t *session = &client->session;

@@ -512,6 +512,11 @@ static void take_sessions(cake__merging_t *merging)
         session->merging->has_had_turn = session->merging->has_written = session->merging->has_conflict = false;
         merging->context->phase.pause = merging->context->pause;
         cake__turn_on_loop(session);
+        if (merging->context->waiters.needs_early_dispatch && !merging->context->phase.is_writing) {
+            merging->context->waiters.needs_early_dispatch = false;
+            wake_waiters(merging);
+            serve_first(merging, &merging->context->woken);
+        }
     }
     (void)uselocale(locale);
     merging->context->phase.pause = merging->context->pause;

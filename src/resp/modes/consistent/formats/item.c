@@ -19,7 +19,7 @@ static inline cake_slice_t get_rare_string(cake__reader_t *reader)
     return cake__slice(++reader->at, 0);
 }
 
-/* The two encoders reserve the most that their numbers can need. This function gives back the unused bytes. */
+/* Appends the last member. The encoders reserve the most that their numbers can need, so the buffer shrinks here. */
 static void end_with(cake__buf_t *out, uint8_t *to, cake_slice_t rest)
 {
     if (rest.len > 0)

@@ -7,8 +7,9 @@
  * has changed, and a last time when its timeout has passed.
  *
  * The leader's reply to a write can reach this node before the node has applied the log entry. The node then *holds*
- * the reply until it has applied that entry, in two cases. A caching client would otherwise read its outdated cache,
- * and a producer's next command would run before the blocked client that its push has to wake.
+ * the reply until it has applied that entry, in three cases. A caching client would otherwise read its outdated cache,
+ * a producer's next command would run before the blocked client that its push has to wake, and a push would wake a
+ * second client although the first one has shared its commit.
  *
  * The end of a client's input can mean that the client has gone, or that it only waits for its replies. Redis runs the
  * commands that it has received in both cases, except for a blocked one. This node does the same as long as the leader
@@ -499,10 +500,12 @@ static void note_sent(const cake__resp_call_t *call, const cake__item_t *item, c
     forward->pushed = ahead->pushed;
     if (session->tracking.is_on && (ahead->may_write || ahead->has_ping))
         forward->hold_ms = DRAIN_MS;
-    else if (ahead->pushed > 0)
+    else if (ahead->pushed > 0 || session->waiter.is_early)
         forward->hold_ms = PUSH_HOLD_MS;
     if (session->tracking.is_on && ahead->may_write && forward->route != NULL)
         cake__postponement_begin(forward);
+    if (ahead->pushed_key.data != NULL && forward->route == NULL && cake__consistent_is_ready(forward->consistent))
+        cake__waiters_expect(&session->context->waiters, item->db, ahead->pushed_key);
     if (is_last_and_may_block(call, item))
         forward->blocked_ns = cake__deadline_ns(session->context->store->env, BLOCKING_DELAY_MS);
 }
@@ -774,8 +777,14 @@ static cake__outcome_t run_local_command(forward_t *forward, cake__resp_call_t *
 cake__outcome_t cake__forward_resume(cake__resp_call_t *call)
 {
     const cake__session_t *session = cake__session_of(call);
+    forward_t *forward = session->consistent->forward;
     if (!cake__needs_data(call->command) && !cake__may_write(call->command))
-        return run_local_command(session->consistent->forward, call);
+        return run_local_command(forward, call);
+    /* The token of the push arrives after the turns of this step, and the early waiter has to use that token up. */
+    if (session->waiter.is_early && session->context->consistent->has_notices && !forward->has_yielded) {
+        forward->has_yielded = true;
+        return CAKE__AGAIN;
+    }
     if (take_reply(call))
         return CAKE__DONE;
     return session->blocking.is_requested || cake__forward_is_in_flight(session) ? CAKE__AGAIN : CAKE__PROCEED;

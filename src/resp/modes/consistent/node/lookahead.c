@@ -7,9 +7,10 @@
 #include "resp/session/tracking.h"
 #include "store/frontend.h"
 
-#define PIPELINE_UNITS 1024u
-#define PIPELINE_BYTES (256u << 10)
-#define MULTI_COMMAND  "*1\r\n$5\r\nMULTI\r\n"
+#define PIPELINE_UNITS    1024u
+#define PIPELINE_BYTES    (256u << 10)
+#define SEARCHED_COMMANDS 16u
+#define MULTI_COMMAND     "*1\r\n$5\r\nMULTI\r\n"
 
 /* Offsets count the bytes of the session's input from the current command on. */
 typedef struct {
@@ -36,6 +37,7 @@ typedef struct {
 /* This struct sums up the commands of one unit. */
 typedef struct {
     uint64_t pushed;
+    cake_slice_t pushed_key;
     bool pops; /* A command takes an element from a key for which clients of this node wait. */
     bool may_write;
     bool may_read;
@@ -166,10 +168,13 @@ static void add_command(const cake__session_t *session, const cake__command_t *c
     unit->needs_leader = unit->needs_leader || !suits_replica(command);
     if ((command->flags & CMD_WRITE) == 0 || !cake__is_key_awaited(&session->context->waiters, key))
         return;
-    if ((command->flags & CMD_ATOMIC) != 0)
+    if ((command->flags & CMD_ATOMIC) != 0) {
         unit->pops = true;
-    else
-        unit->pushed += cake__max_u64(argc, 3) - 2;
+        return;
+    }
+    unit->pushed += cake__max_u64(argc, 3) - 2;
+    if (cake__may_grow(command) && command->group != GROUP_STRING && command->group != GROUP_GENERIC)
+        unit->pushed_key = cake__awaited_key(&session->context->waiters, key);
 }
 
 static bool will_cache(const scan_t *scan)
@@ -190,6 +195,8 @@ static void add_unit(scan_t *scan, size_t start, const unit_t *unit)
     found->units++;
     found->last_position = scan->position;
     found->pushed += unit->pushed;
+    if (unit->pushed_key.data != NULL)
+        found->pushed_key = unit->pushed_key;
     found->may_write |= unit->may_write;
     found->is_tracked |= unit->may_read && will_cache(scan);
     found->has_ping = scan->has_ping;
@@ -310,6 +317,29 @@ static bool is_queued_fit(const cake__resp_call_t *call)
     return call->command != NULL && fits_transaction(call->command);
 }
 
+/* Returns false if there is no memory. */
+static bool add_queued_commands(scan_t *scan, unit_t *unit)
+{
+    cake__session_t *session = scan->session;
+    for (size_t i = 0, at = session->state.multi.from; i < session->state.multi.count; i++) {
+        if (!cake__multi_read(session, &scan->request, &at))
+            return false;
+        const cake__resp_call_t call = cake__call_of(session, scan->request.argv, scan->request.argc);
+        add_command(session, call.command, call.argv[call.argc > 1], call.argc, unit);
+    }
+    return true;
+}
+
+/* A transaction that is an item of its own has no units, but a blocked client can still share its commit. */
+static void find_pushed_key(scan_t *scan)
+{
+    const cake__session_t *session = scan->session;
+    unit_t unit = {0};
+    if (cake__waiters_exist(&session->context->waiters) && session->state.multi.count <= SEARCHED_COMMANDS &&
+        cake__multi_all(scan->session, is_queued_fit) && add_queued_commands(scan, &unit))
+        scan->found.pushed_key = unit.pushed_key;
+}
+
 /* The session has already checked and queued the commands, and is at their EXEC. */
 static bool take_queued_transaction(scan_t *scan)
 {
@@ -320,13 +350,7 @@ static bool take_queued_transaction(scan_t *scan)
         session->queued.len - multi->from > PIPELINE_BYTES || !allows_transactions(scan) ||
         !cake__multi_all(session, is_queued_fit))
         return false;
-    for (size_t i = 0, at = multi->from; i < multi->count; i++) {
-        if (!cake__multi_read(session, &scan->request, &at))
-            return false;
-        const cake__resp_call_t call = cake__call_of(session, scan->request.argv, scan->request.argc);
-        add_command(session, call.command, call.argv[call.argc > 1], call.argc, &unit);
-    }
-    if (!read_command(scan))
+    if (!add_queued_commands(scan, &unit) || !read_command(scan))
         return false;
     cake__put_bytes(scan->buffer, MULTI_COMMAND, strlen(MULTI_COMMAND));
     cake__put_bytes(scan->buffer, session->queued.data + multi->from, session->queued.len - multi->from);
@@ -363,7 +387,7 @@ static void take_lone_command(scan_t *scan, const cake__resp_call_t *call)
     add_unit(scan, 0, &unit);
 }
 
-/* Works like read_command for the command that the session has parsed, unless the Cluster port may have rewritten it. */
+/* Works like read_command for the current command, which the session has parsed. The Cluster port may rewrite it. */
 static bool read_current_command(scan_t *scan, const cake__resp_call_t *call)
 {
     if (scan->session->is_cluster || scan->session->command_len > PIPELINE_BYTES)
@@ -384,6 +408,8 @@ static void take_units(scan_t *scan, const cake__resp_call_t *call)
     if (call->command->role == ROLE_EXEC) {
         if (!is_alone && take_queued_transaction(scan))
             take_further_units(scan);
+        else
+            find_pushed_key(scan);
         if (scan->found.units == 1 && !scan->found.suits_replica)
             scan->found.units = 0;
     } else if (!read_current_command(scan, call) || !runs_on_leader(scan->command) || !take_command(scan, 0)) {

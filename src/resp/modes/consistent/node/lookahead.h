@@ -20,7 +20,8 @@ typedef struct cake__lookahead {
     uint64_t last_position; /* The last unit ends with the command at this position. */
     /* The command at this position would take an element for which other clients wait, unless the position is 0. */
     uint64_t yielding_position;
-    uint64_t pushed; /* The units push about this many elements to keys for which clients of this node wait. */
+    uint64_t pushed;         /* The units push about this many elements to keys for which clients of this node wait. */
+    cake_slice_t pushed_key; /* A unit probably adds an element to this one of those keys, unless its data is NULL. */
     bool has_transactions;
     bool may_write;
     bool is_tracked;    /* The client caches the result of at least one unit. */
