@@ -106,18 +106,46 @@ static void assert_serves(shop_t *shop, const char *commands, const char *patter
 
 /* ---- How many clients wake --------------------------------------------------------------------------------------- */
 
+/* The next command of the producer then follows a commit closely. */
+static void write_just_before(shop_t *shop)
+{
+    cake__buf_clear(&shop->producer.in);
+    say(&shop->producer, "INCR count\r\n");
+    while (shop->producer.in.len == 0)
+        cake__world_run_for(cluster_of(shop)->world, CAKE_NS_PER_MS / 10);
+}
+
 static void a_push_and_its_pop_share_a_log_entry(void **state)
 {
     shop_t *shop = *state;
     const cake__raft_log_t *log = &server_on(&shop->base, 1)->consistent.home.executor.group->replica->raft.log;
-    add_workers(shop, 1, 3, "BLPOP q 0");
-    add_workers(shop, 1, 2, "BLPOP other 0");
+    add_workers(shop, 1, 2, "BLPOP q 0");
+    add_workers(shop, 1, 3, "BLPOP other 0");
     const uint64_t last = log->last;
+    write_just_before(shop);
     assert_wakes(shop, "RPUSH q a", 1, "x....");
-    assert_wakes(shop, "MULTI\r\nSADD queues q\r\nRPUSH q a\r\nEXEC", 1, ".x...");
-    assert_int_equal(log->last, last + 2);
+    write_just_before(shop);
+    assert_wakes(shop, "MULTI\r\nSADD queues other\r\nRPUSH other a\r\nEXEC", 1, "..x..");
+    assert_int_equal(log->last, last + 4);
+    write_just_before(shop);
     assert_serves(shop, "MULTI\r\nRPUSH other a\r\nLPOP other\r\nEXEC", ".....");
-    assert_serves(shop, "RPUSH other a b", "...xx");
+    write_just_before(shop);
+    assert_serves(shop, "RPUSH other a b\r\nLPOP other", "...xx");
+}
+
+static void a_push_during_an_outage_keeps_its_element_from_a_client_that_leaves(void **state)
+{
+    shop_t *shop = *state;
+    add_workers(shop, 1, 1, "BLPOP q 0");
+    for (int id = 2; id <= NODES; id++)
+        cake__host_pause(cluster_of(shop)->members[id].host);
+    change(shop, "RPUSH q a");
+    client_close(&shop->workers[0]);
+    settle(shop);
+    for (int id = 2; id <= NODES; id++)
+        cake__host_resume(cluster_of(shop)->members[id].host);
+    settle(shop);
+    assert_reply(&shop->base, 1, "LLEN q\r\n", ":1\r\n");
 }
 
 static void a_push_wakes_one_client_for_each_element(void **state)
@@ -489,6 +517,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         IN_SHOP(a_push_and_its_pop_share_a_log_entry),
+        IN_SHOP(a_push_during_an_outage_keeps_its_element_from_a_client_that_leaves),
         IN_SHOP(a_push_wakes_one_client_for_each_element),
         IN_SHOP(idle_clients_are_never_woken),
         IN_SHOP(sorted_sets_and_counts_wake_as_many_as_they_serve),

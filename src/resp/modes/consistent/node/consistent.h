@@ -100,6 +100,8 @@ bool cake__notices_are_wanted(cake__executor_t *executor);
 void cake__notices_publish(cake__consistent_t *consistent, cake_slice_t channel, cake_slice_t text);
 /* Call this function while no step reads or writes, and after the clients have taken their replies. */
 void cake__notices_deliver(cake__consistent_t *consistent);
+/* Announces a push to an unsharded key, which this node has just sent. */
+void cake__notices_expect(cake__consistent_t *consistent, unsigned db, cake_slice_t key);
 
 /* postponement.c */
 void cake__postponements_deliver(cake__consistent_t *consistent);

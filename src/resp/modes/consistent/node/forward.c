@@ -504,8 +504,8 @@ static void note_sent(const cake__resp_call_t *call, const cake__item_t *item, c
         forward->hold_ms = PUSH_HOLD_MS;
     if (session->tracking.is_on && ahead->may_write && forward->route != NULL)
         cake__postponement_begin(forward);
-    if (ahead->pushed_key.data != NULL && forward->route == NULL && cake__consistent_is_ready(forward->consistent))
-        cake__waiters_expect(&session->context->waiters, item->db, ahead->pushed_key);
+    if (ahead->pushed_key.data != NULL && forward->route == NULL)
+        cake__notices_expect(forward->consistent, item->db, ahead->pushed_key);
     if (is_last_and_may_block(call, item))
         forward->blocked_ns = cake__deadline_ns(session->context->store->env, BLOCKING_DELAY_MS);
 }

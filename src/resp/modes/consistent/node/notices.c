@@ -6,7 +6,8 @@
 #include "resp/session/changes.h"
 #include "resp/blocking/signals.h"
 
-#define BACKLOG_MAX (64u << 20)
+#define BACKLOG_MAX      (64u << 20)
+#define RECENT_COMMIT_NS (2 * CAKE_NS_PER_MS)
 
 /* A step that reads may be adding interests at this moment. */
 static bool may_await_keys(const cake__consistent_t *consistent)
@@ -152,6 +153,7 @@ void cake__notices_note(cake__executor_t *executor, uint64_t number, cake_slice_
     cake__notices_skip(executor, number - 1);
     CAKE_ASSERT(shard->noted == number - 1 && shard->passed <= shard->noted); /* No gap goes unnoticed. */
     shard->noted = number;
+    consistent->noted_ns = cake__now_ns(consistent->store->env);
     cake__forward_release(consistent);
     if (!wants_keys)
         shard->passed = number;
@@ -163,6 +165,14 @@ void cake__notices_note(cake__executor_t *executor, uint64_t number, cake_slice_
     cake__messages_release(consistent);
     consistent->has_notices = true;
     cake__resp_context_request_step(consistent->context);
+}
+
+/* A pop that has been sent takes its element even if its client disconnects. During an outage, the client has time to
+ * do that, so a pop follows a push only while commits are following each other closely. */
+void cake__notices_expect(cake__consistent_t *consistent, unsigned db, cake_slice_t key)
+{
+    if (cake__now_ns(consistent->store->env) < consistent->noted_ns + RECENT_COMMIT_NS)
+        cake__waiters_expect(&consistent->context->waiters, db, key);
 }
 
 void cake__notices_publish(cake__consistent_t *consistent, cake_slice_t channel, cake_slice_t text)

@@ -247,6 +247,7 @@ typedef struct cake__consistent {
     bool has_lost_messages;
     bool has_delayed_messages; /* The messages of a shard wait for those of another one (messages.c). */
     uint64_t time_wait_ns;     /* TIME waits for the cluster time until this moment. It is 0 before the first wait. */
+    uint64_t noted_ns;         /* This node has last received committed effects at this time. */
     bool has_notices;          /* A step has to call cake__notices_deliver. */
 
     cake__list_t ended_postponements; /* These clients get their invalidations after the turns (postponement.c). */
