@@ -97,9 +97,13 @@ void cake__state_checksum_compare(cake__group_replica_t *replica)
     if (comparison.number == 0 || comparison.term <= checksums->void_term)
         return;
     if (!comparison.is_equal) {
+        checksums->differing_term = comparison.term;
         suspect_state(replica, comparison.number, "differs from the state of the leader that wrote the log");
     } else if (checksums->stage != CAKE__REPAIR_NONE && comparison.number >= checksums->differing_number) {
-        cake__repair_count(replica);
+        /* The entry of a new leader can overtake the verdict of its predecessor, whose state was the wrong one. */
+        if (checksums->stage != CAKE__REPAIR_SUSPECT || checksums->is_reload_due ||
+            comparison.term == checksums->differing_term)
+            cake__repair_count(replica);
         cake__repair_end(replica, true);
     }
 }

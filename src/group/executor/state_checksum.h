@@ -64,15 +64,16 @@ typedef struct cake__state_checksum_fetch {
 typedef struct cake__state_checksum {
     cake__repair_stage_t stage;
     uint64_t differing_number; /* The state has differed after these effects, so earlier matches prove nothing. */
-    uint64_t void_term;        /* The leader of this term was outvoted, so the checksums up to this term are void. */
-    uint64_t reloaded_term;    /* As the leader of this term, the replica has reloaded after an undecided poll. */
-    uint64_t voted_number;     /* The replica has voted at this checkpoint since it last reloaded. */
-    uint64_t dispute_ns;       /* A follower that differs asks for a vote at this time. */
-    uint64_t patience_ns;      /* A suspect follower reloads, and an outvoted leader steps down, at this time. */
-    uint64_t calm_ns;          /* A follower does not reload again before this time. */
-    uint64_t serving_ns;       /* Until this time, a follower is probably fetching the leader's snapshot. */
-    int copy_failure;          /* The latest backup of this repair has failed with this error. */
-    unsigned partial_copy;     /* A failure has left the backup with this number incomplete. It may be 0. */
+    uint64_t differing_term; /* The leader of this term has written the latest entry at which the state has differed. */
+    uint64_t void_term;      /* The leader of this term was outvoted, so the checksums up to this term are void. */
+    uint64_t reloaded_term;  /* As the leader of this term, the replica has reloaded after an undecided poll. */
+    uint64_t voted_number;   /* The replica has voted at this checkpoint since it last reloaded. */
+    uint64_t dispute_ns;     /* A follower that differs asks for a vote at this time. */
+    uint64_t patience_ns;    /* A suspect follower reloads, and an outvoted leader steps down, at this time. */
+    uint64_t calm_ns;        /* A follower does not reload again before this time. */
+    uint64_t serving_ns;     /* Until this time, a follower is probably fetching the leader's snapshot. */
+    int copy_failure;        /* The latest backup of this repair has failed with this error. */
+    unsigned partial_copy;   /* A failure has left the backup with this number incomplete. It may be 0. */
     bool is_reload_due;
     bool is_counted;         /* The metrics include the current difference. */
     bool has_logged_misfits; /* The log has reported effects that did not fit. */
