@@ -484,13 +484,15 @@ bool cake__reply_has_elements(cake_slice_t reply, cake__key_kind_t kind, size_t 
 
 void cake__waiter_leave(cake__waiters_t *waiters, cake__waiter_t *waiter, cake_slice_t reply)
 {
+    bool owes_token = waiter->is_early; /* A command can name its key twice, but has taken from it only once. */
     if (waiter->state == CAKE__WAITER_IDLE)
         return;
     for (place_t *place = waiter->places; place < waiter->places + waiter->place_count; place++) {
         queue_t *queue = place->queue;
         if (cake__reply_has_elements(reply, queue->kind, waiter->place_count, queue->key->name)) {
             const bool is_certain = queue->kind != CAKE__KEY_STREAM || waiter->place_count == 1;
-            queue->spent += is_certain && place->tokens == 0 && !queue->is_broadcast && queue->spent < queue->issued;
+            queue->spent += owes_token && is_certain && queue->spent < queue->issued;
+            owes_token = false;
             place->tokens = 0;
         }
         return_tokens(waiters, place);

@@ -131,6 +131,10 @@ static void a_push_and_its_pop_share_a_log_entry(void **state)
     assert_serves(shop, "MULTI\r\nRPUSH other a\r\nLPOP other\r\nEXEC", ".....");
     write_just_before(shop);
     assert_serves(shop, "RPUSH other a b\r\nLPOP other", "...xx");
+    add_workers(shop, 1, 1, "BLPOP twice twice 0");
+    add_workers(shop, 1, 1, "BLPOP twice 0");
+    write_just_before(shop);
+    assert_serves(shop, "RPUSH twice a b", ".....xx");
 }
 
 static void a_push_during_an_outage_keeps_its_element_from_a_client_that_leaves(void **state)
