@@ -16,6 +16,7 @@ typedef struct voting {
         cake_storage_t *storage;
         cake_registers_t *registers;
     } nodes[CLUSTER_MAX + 1];
+    unsigned variant; /* Each variant of the cluster makes other random choices. */
 } voting_t;
 
 static inline void keep_open(cake_storage_t *storage)
@@ -80,7 +81,7 @@ static inline void voting_begin(voting_t *voting, int count, const char *const *
 {
     voting->options.size = sizeof voting->options;
     voting->options.patience_ms += voting->options.patience_ms == 0 ? PATIENCE_MS : 0;
-    cluster_open(&voting->cluster, count, 1, data_centers);
+    cluster_open(&voting->cluster, count, 1 + voting->variant, data_centers);
     for (int id = 1; id <= count; id++)
         open_registers(voting, id);
     pass_ms(voting, 1000);

@@ -136,9 +136,9 @@ static inline void assert_keys(disaster_t *disaster, unsigned survivors)
 
 /* ---- The cluster ------------------------------------------------------------------------------------------------- */
 
-static inline void open_disaster(disaster_t *disaster)
+static inline void open_variant(disaster_t *disaster, unsigned variant)
 {
-    *disaster = (disaster_t){.site.is_sharded = true, .live = (2u << NODES) - 2};
+    *disaster = (disaster_t){.site = {.test.voting.variant = variant, .is_sharded = true}, .live = (2u << NODES) - 2};
     open_site(&disaster->site);
     wait_ms(&disaster->site.test, 30000);
     for (int key = 0; key < COUNTERS; key++) {
@@ -151,6 +151,26 @@ static inline void open_disaster(disaster_t *disaster)
     for (int id = 1; id <= NODES; id++) {
         CAKE__SHARDS_FOR_EACH(shard, &consistent_on(disaster, id)->sharding)
         disaster->holders[shard->number] |= (unsigned)(shard->executor.group->replica != NULL) << id;
+    }
+}
+
+static inline void open_disaster(disaster_t *disaster)
+{
+    open_variant(disaster, 0);
+}
+
+/* The placement of replicas is random. This function opens clusters until one has a shard that fits, and returns the
+ * number of that shard. */
+static inline uint16_t open_disaster_with(disaster_t *disaster, bool (*fits)(const disaster_t *, unsigned holders))
+{
+    for (unsigned variant = 0;; variant++) {
+        assert_in_range(variant, 0, 100);
+        open_variant(disaster, variant);
+        for (int key = 0; key < COUNTERS; key++) {
+            if (fits(disaster, disaster->holders[disaster->owners[key]]))
+                return disaster->owners[key];
+        }
+        test_close(&disaster->site.test);
     }
 }
 

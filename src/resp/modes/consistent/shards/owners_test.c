@@ -247,11 +247,17 @@ static void a_restarted_survivor_lists_the_lost_shards(void **state)
     test_close(&disaster.site.test);
 }
 
+static bool needs_other_nodes_than_home(const disaster_t *disaster, unsigned holders)
+{
+    return __builtin_popcount(holders & REGISTER_VOTERS) == 1 &&
+           __builtin_popcount(disaster->holders[CAKE__HOME] & REGISTER_VOTERS) >= 2;
+}
+
 static void erased_nodes_are_ready_although_their_shard_has_no_majority(void **state)
 {
     disaster_t disaster;
     const cake_cluster_operation_t wait = {sizeof wait, CAKE_CLUSTER_WAIT, .timeout_ms = 30000};
-    open_disaster(&disaster);
+    (void)open_disaster_with(&disaster, needs_other_nodes_than_home);
     const unsigned erased = disaster.live & ~REGISTER_VOTERS;
     crash_nodes(&disaster, erased);
     for (int id = first_of(erased); id <= NODES; id++) {
@@ -491,15 +497,19 @@ static void a_new_home_group_leaves_buckets_to_a_source_that_has_kept_them(void 
     test_close(&disaster.site.test);
 }
 
+static bool avoids_register_voters(const disaster_t *disaster, unsigned holders)
+{
+    return (holders & REGISTER_VOTERS) == 0;
+}
+
 /* The other nodes still hear the node, so it does not count as dead. */
 static void a_shard_that_waits_for_a_silent_node_is_a_finding(void **state)
 {
     disaster_t disaster;
-    open_disaster(&disaster);
+    const uint16_t number = open_disaster_with(&disaster, avoids_register_voters);
     int key = 0;
-    while ((disaster.holders[disaster.owners[key]] & REGISTER_VOTERS) != 0)
+    while (disaster.owners[key] != number)
         key++;
-    const uint16_t number = disaster.owners[key];
     const int id = first_of(disaster.holders[number]), silent = first_of(REGISTER_VOTERS);
     cake__world_t *world = disaster.site.test.voting.cluster.world;
     lose_nodes(&disaster, disaster.holders[number] & ~(1u << id), false);
@@ -556,14 +566,16 @@ static void a_recovery_opens_a_database_that_only_the_home_group_should_have(voi
     test_close(&disaster.site.test);
 }
 
+static bool shares_all_nodes_with_home(const disaster_t *disaster, unsigned holders)
+{
+    return holders == disaster->holders[CAKE__HOME];
+}
+
 static void a_recovery_reports_the_keys_of_a_lost_home_group(void **state)
 {
     disaster_t disaster;
-    open_disaster(&disaster);
-    int key = 0;
-    while (disaster.holders[disaster.owners[key]] != disaster.holders[CAKE__HOME])
-        key++;
-    lose_home_group_after_move(&disaster, disaster.owners[key]);
+    const uint16_t number = open_disaster_with(&disaster, shares_all_nodes_with_home);
+    lose_home_group_after_move(&disaster, number);
     recover(&disaster, true, 0, "Shard 0 has lost these keys: database 0, slots ");
     test_close(&disaster.site.test);
 }
