@@ -69,6 +69,24 @@ static void a_node_without_a_replica_finds_the_successor_soon(void **state)
     test_close(&scene.test);
 }
 
+/* The followers still name the leader when the node asks them for the first time. */
+static void a_node_that_notices_the_hang_first_keeps_searching(void **state)
+{
+    scene_t scene = {0};
+    open_scene(&scene);
+    cake__world_t *world = scene.test.voting.cluster.world;
+    const int64_t count = add(&scene.test, scene.outsider);
+    cake__world_cut(world, (uint32_t)scene.leader, (uint32_t)scene.outsider, true);
+    wait_ms(&scene.test, 100);
+    assert_int_equal(add(&scene.test, scene.follower), count + 1);
+    cake__host_pause(host_of(&scene, scene.leader));
+    const uint64_t began_ms = now_ms(&scene.test.voting);
+    assert_int_equal(add(&scene.test, scene.outsider), count + 2);
+    assert_in_range(now_ms(&scene.test.voting) - began_ms, 0, OUTAGE_MS + 200);
+    cake__host_resume(host_of(&scene, scene.leader));
+    test_close(&scene.test);
+}
+
 /* The pauses begin at all points between two heartbeats, and the delays of one pause are forgotten before the next. */
 static void a_brief_pause_deposes_nobody(void **state)
 {
@@ -151,6 +169,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(writes_continue_soon_after_the_leader_hangs),
         cmocka_unit_test(a_node_without_a_replica_finds_the_successor_soon),
+        cmocka_unit_test(a_node_that_notices_the_hang_first_keeps_searching),
         cmocka_unit_test(a_brief_pause_deposes_nobody),
         cmocka_unit_test(a_leader_that_often_stalls_gets_more_time),
         cmocka_unit_test(a_stall_of_all_nodes_deposes_nobody),
