@@ -20,7 +20,7 @@ struct cake_stream {
     uint64_t given; /* bytes, to the system or to libuv */
     cake_addr_t peer;
     cake__secure_t *secure;              /* NULL: the bytes are the application's as they are */
-    struct cake__io_threads *io_threads; /* Unless this is NULL, the stream stays on the loop despite I/O threads. */
+    struct cake__io_threads *io_threads; /* If set, this pool has left the stream on the event loop thread. */
     bool is_started, is_connected, is_writing, is_paused, is_read_over, is_shut, is_closing;
     bool is_in_on_buffer;
     bool was_asked; /* for a buffer while it is paused */

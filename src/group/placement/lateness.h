@@ -21,7 +21,7 @@ typedef struct cake__lateness_check {
     cake_timer_t timer;  /* The timer is armed only if a peer would become late before the next tick. */
     uint64_t due_ns;     /* The next check should run at this time. */
     uint64_t tick_ns;    /* The next tick should run at this time. */
-    uint64_t resumed_ns; /* A check has last been delayed until this time. */
+    uint64_t resumed_ns; /* The latest stall of this node ended at this time. */
 } cake__lateness_check_t;
 
 void cake__lateness_start(cake_groups_t *groups);

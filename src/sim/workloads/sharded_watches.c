@@ -5,8 +5,8 @@
 #include "sim/workloads/sharded.h"
 
 #define HELD_MS 1500u /* The second client and EXEC each follow after up to this time. */
-#define POLL_MS 10u   /* A watcher that follows the second client looks for its reply after up to this time. */
-#define POLLS   100u  /* That watcher gives up after this many looks on average. */
+#define POLL_MS 10u   /* Some watchers poll for the reply of the second client, at most this far apart. */
+#define POLLS   100u  /* Without a reply, such a watcher sends EXEC after this many polls on average. */
 
 static uint32_t draw_below(const cake__consistent_run_t *run, uint64_t bound)
 {

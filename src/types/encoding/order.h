@@ -31,7 +31,7 @@ double cake__score_of(uint64_t sortable);
 /* Adds an entry, or replaces the entry that has the same score and name. Afterward, *entry points to the stored copy.
  * Unless `old` is NULL, it receives the replaced entry, or zeros. Returns 0, or CAKE_ENOMEM without a change. */
 int cake__order_put(cake__page_pool_t *pool, cake__order_t *order, cake__scored_t *entry, cake__scored_t *old);
-/* `old` may be NULL. Returns 0, CAKE_ENOTFOUND, or CAKE_ENOMEM, which requires a run or a shared pool. */
+/* `old` may be NULL. Returns 0, CAKE_ENOTFOUND, or CAKE_ENOMEM if a read-only page cannot be copied. */
 int cake__order_remove(cake__page_pool_t *pool, cake__order_t *order, uint64_t score, cake_slice_t name,
                        cake__scored_t *old);
 /* Moves a whole leaf to the empty order *taken, if a leaf of at most `most` entries starts at this rank. Returns 0,

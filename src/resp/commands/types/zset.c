@@ -68,7 +68,7 @@ static void set_scores(cake__resp_call_t *call, unsigned options, size_t first)
     double score = 0;
     cake__parts_t set;
     cake__element_t member;
-    for (size_t end = call->argc; end > first; end -= 2) { /* The first score is parsed last, and only once. */
+    for (size_t end = call->argc; end > first; end -= 2) { /* This order leaves the first score in `score`. */
         if (!cake__arg_double(call, call->argv[end - 2], &score))
             return;
     }
